@@ -12,13 +12,13 @@ pthread_mutex_t* native(mtx_t* mutex) { return reinterpret_cast<pthread_mutex_t*
 pthread_cond_t* native(cnd_t* condition) { return reinterpret_cast<pthread_cond_t*>(condition); }
 int result_of(int error) { return error == 0 ? thrd_success : thrd_error; }
 
-struct Start {
+struct ThreadStart {
   thrd_start_t function;
   void* argument;
 };
 
 void* run(void* pointer) {
-  const std::unique_ptr<Start> start(static_cast<Start*>(pointer));
+  const std::unique_ptr<ThreadStart> start(static_cast<ThreadStart*>(pointer));
   return reinterpret_cast<void*>(static_cast<intptr_t>(start->function(start->argument)));
 }
 
@@ -42,7 +42,7 @@ const char* __tsan_default_suppressions() {
 // threads that they create. The replacements below call the POSIX thread functions, whose types
 // have the same layout in glibc.
 int thrd_create(thrd_t* thread, thrd_start_t function, void* argument) {
-  return result_of(pthread_create(thread, nullptr, run, new Start{function, argument}));
+  return result_of(pthread_create(thread, nullptr, run, new ThreadStart{function, argument}));
 }
 int thrd_join(thrd_t thread, int* result) {
   void* value = nullptr;

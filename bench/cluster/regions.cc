@@ -23,10 +23,10 @@ namespace {
 using std::chrono::milliseconds;
 
 // Starts a three-node cluster with the given round-trip time between nodes, and measures it.
-class Regions {
+class MultiRegionBench {
  public:
-  Regions(Report& report, const Arguments& arguments, const std::string& directory,
-          uint32_t round_trip, Words flags)
+  MultiRegionBench(Report& report, const Arguments& arguments, const std::string& directory,
+                   uint32_t round_trip, Words flags)
       : report_(report),
         arguments_(arguments),
         trip_(round_trip),
@@ -41,11 +41,12 @@ class Regions {
          {"SET", "key", "value"});
     Workload workload = set_workload();
     workload.clients = arguments_.sized(256, 256, 4);
-    Side side = side_of(store_, workload);
-    const Ran ran =
+    Contender side = side_of(store_, workload);
+    const LoopResult ran =
         run_closed_loop({store_.leader()}, workload.clients,
                         {.seconds = arguments_.sized(5.0, 1, 0.01)}, *side.conversation);
-    add({"rate", "SET of 256 clients", ran.per_second(), "/s", HUGE_VAL, Better::kHigher, ""},
+    add({"rate", "SET of 256 clients", ran.per_second(), "/s", HUGE_VAL, BetterDirection::kHigher,
+         ""},
         side.check(ran.operations));
     fail_over(HUGE_VAL);
   }
@@ -107,16 +108,17 @@ class Regions {
         ":100000");
     add({"rebuild",
          "an empty node gets " + std::to_string(keys / 10) + " MB, under 3 MB/s of writes", seconds,
-         "s", 3 + 0.1 * trip_, Better::kLower, std::to_string(written / 10) + " MB were written"},
+         "s", 3 + 0.1 * trip_, BetterDirection::kLower,
+         std::to_string(written / 10) + " MB were written"},
         {"values at the new node", found, keys});
   }
 
  private:
-  static Row millis_row(const char* id, const char* what, double bar) {
-    return {id, what, 0, "ms", bar, Better::kLower, ""};
+  static ReportRow millis_row(const char* id, const char* what, double bar) {
+    return {id, what, 0, "ms", bar, BetterDirection::kLower, ""};
   }
 
-  void add(Row row, const Proof& proof) {
+  void add(ReportRow row, const WorkloadEvidence& proof) {
     const std::string trip = std::to_string(static_cast<int>(trip_));
     row.id = "r" + trip + "_" + row.id;
     row.what = "R = " + trip + " ms: " + row.what;
@@ -124,7 +126,7 @@ class Regions {
   }
 
   // Measures the median latency. The first request is not timed, because it may wake an idle group.
-  void time(Row row, uint16_t port, const Words& words) {
+  void time(ReportRow row, uint16_t port, const Words& words) {
     RedisClient client(port);
     client.ask(words);
     std::vector<double> millis(arguments_.sized(15, 5, 1));
@@ -165,7 +167,7 @@ class Regions {
       std::this_thread::sleep_for(std::chrono::duration<double, std::milli>(kGapMillis));
     }
     add({id, words[0] + " " + words[1] + " at another node, served locally",
-         100 * local / (local + slow), "%", 90, Better::kHigher, ""},
+         100 * local / (local + slow), "%", 90, BetterDirection::kHigher, ""},
         {"values read", found, reads});
   }
 
@@ -188,7 +190,7 @@ class Regions {
     }
     add({"renewals", "renewals of locks that succeed, at all nodes",
          100 * static_cast<double>(renewed) / static_cast<double>(3 * times), "%", 100,
-         Better::kHigher, ""},
+         BetterDirection::kHigher, ""},
         {"lock owners still alive", alive, 3});
   }
 
@@ -204,7 +206,7 @@ class Regions {
       longest = std::max(longest, millis.value_or(0));
     }
     add({"deadlock", "longest time to resolve a deadlock across two lock domains", longest / 1e3,
-         "s", 1 + 0.01 * trip_, Better::kLower, ""},
+         "s", 1 + 0.01 * trip_, BetterDirection::kLower, ""},
         {"deadlocks resolved", found, times});
   }
 
@@ -228,7 +230,7 @@ class Regions {
     relay_.set_late(0);
     const auto [after, seen] = terms_and_groups();
     add({"elections", "elections while 0.5 % of the packets are delayed by two round trips",
-         (after - before) / minutes, "/min", 1, Better::kLower,
+         (after - before) / minutes, "/min", 1, BetterDirection::kLower,
          "idle groups keep sending heartbeats"},
         {"groups reported afterwards", seen, groups});
   }
@@ -252,7 +254,7 @@ class Regions {
       }
     }
     add({"failover", "leader killed: time until a write succeeds", median(seconds), "s", bar,
-         Better::kLower, "median"},
+         BetterDirection::kLower, "median"},
         {"values read back", written, seconds.size()});
   }
 
@@ -275,7 +277,7 @@ class Regions {
   Report& report_;
   const Arguments& arguments_;
   const double trip_;  // the round-trip time between nodes, in milliseconds
-  Relay relay_;
+  LatencyProxy relay_;
   QuorateStore store_;
 };
 
@@ -285,22 +287,24 @@ void measure_regions(Report& report, const Arguments& arguments, const std::stri
   };
   for (const uint32_t trip : {2U, 30U, 70U}) {
     if (wants(trip, "") && (!arguments.quick || !arguments.only.empty() || trip == 30)) {
-      Regions(report, arguments, directory, trip, {}).writes_and_failover();
+      MultiRegionBench(report, arguments, directory, trip, {}).writes_and_failover();
     }
   }
   using Trips = std::vector<uint32_t>;
   for (const uint32_t trip : arguments.sized(Trips{150, 300}, Trips{100}, Trips{6})) {
     if (wants(trip, "write")) {
-      Regions(report, arguments, directory, trip, {"--consensus-quiet-after", "0s"})
+      MultiRegionBench(report, arguments, directory, trip, {"--consensus-quiet-after", "0s"})
           .with_defaults();
     }
     if (wants(trip, "preset")) {
-      Regions(report, arguments, directory, trip, {"--consensus-preset", "global"}).with_preset();
+      MultiRegionBench(report, arguments, directory, trip, {"--consensus-preset", "global"})
+          .with_preset();
     }
     // Configure frequent snapshots. The rebuilt node then receives most of its data as a snapshot,
     // as it would in a cluster that has run for a long time.
     if (wants(trip, "rebuild")) {
-      Regions(report, arguments, directory, trip, {"--storage-snapshot-state-percent", "1"})
+      MultiRegionBench(report, arguments, directory, trip,
+                       {"--storage-snapshot-state-percent", "1"})
           .rebuild();
     }
   }

@@ -27,9 +27,9 @@ namespace quorate::bench {
 namespace {
 
 // Sends the commands that a function generates, and accepts any response except an error.
-class MadeRequests final : public Conversation {
+class GeneratedRequests final : public LoadGenerator {
  public:
-  MadeRequests(uint32_t pipeline, std::function<Words(size_t client)> make)
+  GeneratedRequests(uint32_t pipeline, std::function<Words(size_t client)> make)
       : pipeline_(pipeline), make_(std::move(make)) {}
 
   std::string_view next(size_t client) override {
@@ -39,15 +39,15 @@ class MadeRequests final : public Conversation {
     }
     return request_;
   }
-  Heard hear(size_t, std::string_view answer) override {
+  ResponseStatus hear(size_t, std::string_view answer) override {
     for (uint32_t left = pipeline_; left > 0; --left) {
       const size_t size = resp_size(answer);
       if (size == 0 || answer[0] == '-') {
-        return size == 0 ? Heard::kPart : Heard::kWrong;
+        return size == 0 ? ResponseStatus::kPart : ResponseStatus::kWrong;
       }
       answer.remove_prefix(size);
     }
-    return Heard::kWhole;
+    return ResponseStatus::kWhole;
   }
 
  private:
@@ -56,22 +56,22 @@ class MadeRequests final : public Conversation {
   std::string request_;
 };
 
-struct Work {
+struct LoadOutcome {
   uint64_t operations;
   double seconds;
-  std::function<Proof()> prove;
+  std::function<WorkloadEvidence()> prove;
 };
 
-struct Scaled {
+struct ScalingResult {
   double per_second;
   double per_busiest_second;
   double cpu_us;  // CPU time per operation, summed over all nodes
-  Proof proof;
+  WorkloadEvidence proof;
 };
 
-class Scale {
+class ScalingBench {
  public:
-  Scale(const Arguments& arguments, const std::string& directory, uint32_t nodes)
+  ScalingBench(const Arguments& arguments, const std::string& directory, uint32_t nodes)
       : arguments_(arguments),
         groups_(groups_for(arguments)),
         seconds_(arguments.sized(4.0, 0.7, 0.05)),
@@ -83,10 +83,10 @@ class Scale {
 
   static uint32_t groups_for(const Arguments& arguments) { return arguments.sized(18, 18, 3); }
 
-  Scaled measure(Work (Scale::*load)()) {
+  ScalingResult measure(LoadOutcome (ScalingBench::*load)()) {
     store_.wait_until_idle();
     const std::vector<double> before = store_.cpu_seconds_of_each();
-    const Work loaded = (this->*load)();
+    const LoadOutcome loaded = (this->*load)();
     std::vector<double> used = store_.cpu_seconds_of_each();
     std::ranges::transform(used, before, used.begin(), std::minus());
     const auto operations = static_cast<double>(loaded.operations);
@@ -94,53 +94,54 @@ class Scale {
             std::accumulate(used.begin(), used.end(), 0.0) * 1e6 / operations, loaded.prove()};
   }
 
-  Scaled median_of_keys() {
-    std::vector<Scaled> runs;
+  ScalingResult median_of_keys() {
+    std::vector<ScalingResult> runs;
     for (uint64_t left = arguments_.sized(3, 1, 1); left > 0; --left) {
-      runs.push_back(measure(&Scale::keys));
+      runs.push_back(measure(&ScalingBench::keys));
     }
-    std::ranges::sort(runs, {}, &Scaled::cpu_us);
+    std::ranges::sort(runs, {}, &ScalingResult::cpu_us);
     return runs[runs.size() / 2];
   }
 
   // Runs the lock workload. All locks of one domain (a namespace of locks) are in one Raft group,
   // chosen by a hash of the domain's name. Four domains per group spread the load over the groups.
-  Work locks() {
+  LoadOutcome locks() {
     LockLoadOptions options{.ports = store_.ports(), .seconds = seconds_};
     options.domains = 4 * groups_;
     const LockLoadResult result = run_lock_load(options);
     return {result.operations, result.seconds, [=, this] {
-              return Proof("grants that the cluster has counted",
-                           std::min(count_grants(options.domains), result.grants), result.grants);
+              return WorkloadEvidence("grants that the cluster has counted",
+                                      std::min(count_grants(options.domains), result.grants),
+                                      result.grants);
             }};
   }
 
-  Work queues() {
+  LoadOutcome queues() {
     const QueueLoadResult result = run_queue_load(
         {.wire = [] { return resp_wire(1'024); }, .ports = store_.ports(), .seconds = seconds_});
     return {result.settled, result.seconds, [result] { return result.proof(); }};
   }
 
-  Work cache() {
+  LoadOutcome cache() {
     const Zipf keys(10'000);
     const std::string value(100, 'x');
     std::string written = "cached";
     RedisClient(store_.leader()).ask({"CACHE.PUT", "default", written, value});
-    MadeRequests requests(1, [&](size_t) {
+    GeneratedRequests requests(1, [&](size_t) {
       const std::string key = "cached" + std::to_string(keys.draw(prng_));
       if (prng_.bernoulli(4, 5)) {
         return Words{"CACHE.GET", "default", key};
       }
       return Words{"CACHE.PUT", "default", written = key, value};
     });
-    const Ran ran = run_closed_loop(store_.ports(), 200, {.seconds = seconds_}, requests);
+    const LoopResult ran = run_closed_loop(store_.ports(), 200, {.seconds = seconds_}, requests);
     return {ran.operations, ran.seconds, read_back_of(written, value)};
   }
 
   // Runs pipelined SETs. Each client writes to one group and connects to its leader, as a Redis
   // Cluster client does. The number of clients grows with the number of nodes; otherwise each node
   // of a larger cluster would get smaller batches, which cost more per write.
-  Work keys() {
+  LoadOutcome keys() {
     constexpr uint32_t kPipeline = 16;
     std::vector<std::string> tags(groups_);
     for (uint64_t number = 0; std::ranges::count(tags, "") != 0; ++number) {
@@ -153,12 +154,12 @@ class Scale {
     }
     const std::string value = std::string(90, 'x') + std::to_string(prng_.below(1'000'000'000));
     std::string written;
-    MadeRequests requests(kPipeline, [&](size_t client) {
+    GeneratedRequests requests(kPipeline, [&](size_t client) {
       written = tags[client % groups_] + std::to_string(prng_.below(2'000));
       return Words{"SET", written, value};
     });
     const auto clients = static_cast<uint32_t>(8 * groups_ * store_.ports().size() / 3);
-    const Ran ran = run_closed_loop(leaders, clients, {.seconds = seconds_}, requests);
+    const LoopResult ran = run_closed_loop(leaders, clients, {.seconds = seconds_}, requests);
     return {ran.operations * kPipeline, ran.seconds, read_back_of(written, value)};
   }
 
@@ -176,7 +177,8 @@ class Scale {
     return std::reduce(grants.begin(), grants.end());
   }
 
-  std::function<Proof()> read_back_of(const std::string& key, const std::string& value) const {
+  std::function<WorkloadEvidence()> read_back_of(const std::string& key,
+                                                 const std::string& value) const {
     return [=, this] {
       uint64_t found = 0;
       for (const uint16_t port : store_.ports()) {
@@ -184,7 +186,7 @@ class Scale {
           ++found;
         }
       }
-      return Proof("nodes that return the last value", found, store_.ports().size());
+      return WorkloadEvidence("nodes that return the last value", found, store_.ports().size());
     };
   }
 
@@ -195,10 +197,12 @@ class Scale {
   QuorateStore store_;
 };
 
-constexpr std::pair<const char*, Work (Scale::*)()> kScaledLoads[] = {
-    {"locks", &Scale::locks}, {"queue", &Scale::queues}, {"cache", &Scale::cache}};
+constexpr std::pair<const char*, LoadOutcome (ScalingBench::*)()> kScaledLoads[] = {
+    {"locks", &ScalingBench::locks},
+    {"queue", &ScalingBench::queues},
+    {"cache", &ScalingBench::cache}};
 
-std::string cost_note(const Scaled& scaled) {
+std::string cost_note(const ScalingResult& scaled) {
   char note[120];
   std::snprintf(note, sizeof(note),
                 "derived: %.0f per processor second of the busiest node; %.1f us on all nodes",
@@ -210,29 +214,29 @@ std::string cost_note(const Scaled& scaled) {
 // formula needs the CPU time of one SET, which comes from a separate measurement with 3 nodes.
 void measure_sizes(Report& report, const Arguments& arguments, const std::string& directory) {
   using Sizes = std::vector<uint32_t>;
-  const double groups = Scale::groups_for(arguments);
+  const double groups = ScalingBench::groups_for(arguments);
   double cost_us = 0;
   for (const uint32_t nodes : arguments.sized(Sizes{3, 5, 7, 9}, Sizes{3, 9}, Sizes{3})) {
-    Scale scale(arguments, directory, nodes);
+    ScalingBench scale(arguments, directory, nodes);
     const std::string id = "nodes" + std::to_string(nodes) + "_";
     const std::string what = std::to_string(nodes) + " nodes: ";
-    (void)scale.measure(&Scale::keys);  // an unreported first run creates the keys
+    (void)scale.measure(&ScalingBench::keys);  // an unreported first run creates the keys
     if (nodes == 3) {
       cost_us = scale.median_of_keys().cpu_us;
     }
-    const Scaled keys = scale.median_of_keys();
+    const ScalingResult keys = scale.median_of_keys();
     report.add({id + "cost", what + "CPU time of a pipelined SET, relative to 3 nodes",
-                keys.cpu_us / cost_us, "x", 1.3, Better::kLower, cost_note(keys)},
+                keys.cpu_us / cost_us, "x", 1.3, BetterDirection::kLower, cost_note(keys)},
                keys.proof);
     const double predicted = 1e6 / cost_us * groups / std::ceil(groups / nodes);
     report.add({id + "formula", what + "error of the predicted capacity",
-                100 * std::abs(predicted / keys.per_busiest_second - 1), "%", 35, Better::kLower,
-                "it predicts " + std::to_string(std::lround(predicted))},
+                100 * std::abs(predicted / keys.per_busiest_second - 1), "%", 35,
+                BetterDirection::kLower, "it predicts " + std::to_string(std::lround(predicted))},
                keys.proof);
     for (const auto& [name, load] : kScaledLoads) {
-      const Scaled ours = scale.measure(load);
+      const ScalingResult ours = scale.measure(load);
       report.add({id + name, what + name + ", clients ask any node", ours.per_second, "/s",
-                  HUGE_VAL, Better::kHigher, cost_note(ours)},
+                  HUGE_VAL, BetterDirection::kHigher, cost_note(ours)},
                  ours.proof);
     }
   }
@@ -246,7 +250,7 @@ void measure_idle_nodes(Report& report, const Arguments& arguments, const std::s
   const uint16_t base = take_ports();
   const auto port = static_cast<uint16_t>(base + 1);
   const std::string own = "127.1." + std::to_string(base / 256) + "." + std::to_string(base % 256);
-  const Program server(
+  const ChildProcess server(
       {quorate_program(), "server", "--processes", std::to_string(nodes), "--data",
        directory + "/idle", "--http-listen", "127.0.0.1:" + std::to_string(port), "--resp-listen",
        "", "--raft-listen", own + ":9001", "--storage-segment-bytes", "1MiB"},
@@ -271,7 +275,7 @@ void measure_idle_nodes(Report& report, const Arguments& arguments, const std::s
   const double used =
       std::reduce(after.begin(), after.end()) - std::reduce(before.begin(), before.end());
   report.add({"idle", std::to_string(nodes) + " idle nodes together", used / span.count(), "cores",
-              1, Better::kLower, ""},
+              1, BetterDirection::kLower, ""},
              {"nodes that report", after.size(), nodes});
 }
 

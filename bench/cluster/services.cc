@@ -66,11 +66,11 @@ class ServicesBench {
   }
 
  private:
-  struct Loaded {
+  struct LoadMeasurement {
     uint64_t operations;
     double seconds;
     Histogram latency;
-    std::function<Proof()> prove;
+    std::function<WorkloadEvidence()> prove;
     std::vector<NamedValue> details = {};
   };
 
@@ -85,11 +85,12 @@ class ServicesBench {
             [&] { return queue(rates.queue); });
   }
 
-  void measure(const std::string& name, const char* what, const std::function<Loaded()>& load) {
+  void measure(const std::string& name, const char* what,
+               const std::function<LoadMeasurement()>& load) {
     store_.wait_until_idle();
     const UsageMeter meter(store_);
     const double cpu = store_.cpu_seconds();
-    Loaded loaded = load();
+    LoadMeasurement loaded = load();
     loaded.details.push_back({"per_cpu",
                               static_cast<double>(loaded.operations) / (store_.cpu_seconds() - cpu),
                               "/cpu-s"});
@@ -97,7 +98,7 @@ class ServicesBench {
     add(name, what, loaded);
   }
 
-  void add(const std::string& name, const char* what, const Loaded& loaded) {
+  void add(const std::string& name, const char* what, const LoadMeasurement& loaded) {
     std::vector<NamedValue> values = {
         {"rate", static_cast<double>(loaded.operations) / loaded.seconds, "/s"},
         {"mean", mean_millis(loaded.latency), "ms"}};
@@ -107,7 +108,7 @@ class ServicesBench {
 
   // ---- the loads; a rate of zero saturates the service ------------------------------------------
 
-  Loaded locks(double per_second) {
+  LoadMeasurement locks(double per_second) {
     const auto grants = [this] { return json_number(store_.get("/v1/locks:stats"), "grants"); };
     const uint64_t before = grants();
     const LockLoadResult result = run_lock_load({.protocol = LockProtocol::kHttp,
@@ -116,8 +117,8 @@ class ServicesBench {
                                                  .per_second = per_second,
                                                  .name = "run" + std::to_string(++runs_)});
     const auto prove = [=] {
-      return Proof("grants that the cluster has counted",
-                   std::min(grants() - before, result.grants), result.grants);
+      return WorkloadEvidence("grants that the cluster has counted",
+                              std::min(grants() - before, result.grants), result.grants);
     };
     return {result.operations,
             result.seconds,
@@ -138,25 +139,25 @@ class ServicesBench {
 
   // For a fixed-rate run, the queues are filled in advance, so that the dequeue latency does not
   // include time spent waiting for a message.
-  Loaded queue(double per_second) {
+  LoadMeasurement queue(double per_second) {
     QueueLoadOptions options = queue_options(per_second);
     options.stock = per_second > 0 ? 500 : 0;
     const QueueLoadResult result = run_queue_load(options);
-    Loaded loaded{result.settled, result.seconds, result.enqueue,
-                  [result] { return result.proof(); }};
+    LoadMeasurement loaded{result.settled, result.seconds, result.enqueue,
+                           [result] { return result.proof(); }};
     if (options.stock > 0) {
       loaded.details.push_back({"dequeue", mean_millis(result.dequeue), "ms"});
     }
     return loaded;
   }
 
-  Loaded cache(double per_second) {
+  LoadMeasurement cache(double per_second) {
     cache_.begin(kReadsPercent);
     // A smoke test (--smallest) runs a fixed number of requests instead of a fixed time, because
     // find_written() needs at least one write to verify.
-    const Extent extent = arguments_.smallest ? Extent{200, HUGE_VAL, per_second}
-                                              : Extent{UINT64_MAX, seconds_, per_second};
-    const Ran ran = run_closed_loop(ports_, kCacheClients, extent, cache_);
+    const RunLength extent = arguments_.smallest ? RunLength{200, HUGE_VAL, per_second}
+                                                 : RunLength{UINT64_MAX, seconds_, per_second};
+    const LoopResult ran = run_closed_loop(ports_, kCacheClients, extent, cache_);
     return {ran.operations,
             ran.seconds,
             ran.took,
@@ -174,8 +175,8 @@ class ServicesBench {
     const auto time = [&](const char* name, uint16_t port,
                           const std::function<std::string(const std::string& number)>& make) {
       uint64_t number = 0;
-      HttpConversation client(1, [&](size_t) { return make(std::to_string(number++)); });
-      const Ran ran = run_closed_loop({QuorateStore::http_of(port)}, 1, {requests}, client);
+      HttpLoadGenerator client(1, [&](size_t) { return make(std::to_string(number++)); });
+      const LoopResult ran = run_closed_loop({QuorateStore::http_of(port)}, 1, {requests}, client);
       report_.add_values(id_ + "stage", "one client, mean", {{name, mean_millis(ran.took), "ms"}},
                          {"responses with status 200", ran.operations, requests});
     };

@@ -20,22 +20,22 @@ inline constexpr size_t kCachedKeys = 10'000;
 inline constexpr uint64_t kReadsPercent = 80;
 inline constexpr size_t kPaddingBytes = 100;
 
-inline Conversation::Heard hear_http(std::string_view answer, std::string_view& body) {
+inline LoadGenerator::ResponseStatus hear_http(std::string_view answer, std::string_view& body) {
   if (http_size(answer) == 0) {
-    return Conversation::Heard::kPart;
+    return LoadGenerator::ResponseStatus::kPart;
   }
   const bool is_found = answer.starts_with("HTTP/1.1 200");
   body = is_found ? http_body(answer) : std::string_view();
   if (is_found || answer.starts_with("HTTP/1.1 404")) {
-    return Conversation::Heard::kWhole;
+    return LoadGenerator::ResponseStatus::kWhole;
   }
-  return Conversation::Heard::kWrong;
+  return LoadGenerator::ResponseStatus::kWrong;
 }
 
 // A read/write workload that detects stale reads. Writes are numbered, and each value starts with
 // the number of its write. A read that returns the value of write A is stale if some write B of
 // that key started after A was acknowledged, and B was acknowledged before the read was sent.
-class CacheLoad final : public Conversation {
+class CacheLoad final : public LoadGenerator {
  public:
   explicit CacheLoad(size_t keys)
       : zipf_(keys), replaced_(keys), acknowledged_(1), asked_(kCacheClients) {}
@@ -50,7 +50,7 @@ class CacheLoad final : public Conversation {
   void set_skew(double skew) { zipf_ = Zipf(replaced_.size(), skew); }
 
   // Reads back every key that was written. The run fails if a value is missing or stale.
-  Proof find_written(const std::vector<uint16_t>& ports) {
+  WorkloadEvidence find_written(const std::vector<uint16_t>& ports) {
     for (size_t key = 0; key < replaced_.size(); ++key) {
       if (replaced_[key] != 0) {
         unread_.push_back(key);
@@ -64,7 +64,7 @@ class CacheLoad final : public Conversation {
   }
 
   std::string_view next(size_t client) override {
-    Question& question = asked_[client];
+    PendingRequest& question = asked_[client];
     if (unread_.empty()) {
       question.key = zipf_.draw(prng_);
     } else {
@@ -90,13 +90,13 @@ class CacheLoad final : public Conversation {
     return request_;
   }
 
-  Heard hear(size_t client, std::string_view answer) override {
+  ResponseStatus hear(size_t client, std::string_view answer) override {
     std::string_view body;
-    const Heard heard = hear_http(answer, body);
-    if (heard != Heard::kWhole) {
+    const ResponseStatus heard = hear_http(answer, body);
+    if (heard != ResponseStatus::kWhole) {
       return heard;
     }
-    Question& question = asked_[client];
+    PendingRequest& question = asked_[client];
     (question.reads ? reads : writes).record(nanos_between(question.sent, Time::now()));
     ++now_;
     if (question.reads) {
@@ -123,7 +123,7 @@ class CacheLoad final : public Conversation {
   Histogram writes;
 
  private:
-  struct Question {
+  struct PendingRequest {
     size_t key = 0;
     bool reads = false;
     uint64_t begun = 0;
@@ -138,7 +138,7 @@ class CacheLoad final : public Conversation {
   uint64_t now_ = 0;                    // logical clock; ticks at each request and response
   std::vector<uint64_t> replaced_;      // per key: the latest start of any acknowledged write
   std::vector<uint64_t> acknowledged_;  // per write: when it was acknowledged; 0 if not yet
-  std::vector<Question> asked_;
+  std::vector<PendingRequest> asked_;
   std::vector<size_t> unread_;  // keys that find_written() has yet to read
   uint64_t found_ = 0;
   std::string request_;

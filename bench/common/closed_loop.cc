@@ -24,13 +24,13 @@ constexpr size_t kAnswerBytes = 4096;  // receive buffer per client
 
 // Socket I/O for all clients. The load generator runs on the same machine as the servers, so its
 // system calls take CPU time away from them. With io_uring, one call sends the requests of many
-// clients and receives their responses. EpollTraffic, the fallback, needs two calls per request.
-class Traffic {
+// clients and receives their responses. EpollDriver, the fallback, needs two calls per request.
+class SocketDriver {
  public:
   // Receives the bytes that arrived for a client. `bytes` is valid only during the call.
   using Hear = UniqueFunction<void(size_t client, std::string_view bytes)>;
 
-  virtual ~Traffic() = default;
+  virtual ~SocketDriver() = default;
 
   // The request is sent now or by the next wait().
   [[nodiscard]] virtual bool send(size_t client, std::string_view request) = 0;
@@ -39,9 +39,9 @@ class Traffic {
   [[nodiscard]] virtual bool wait(int64_t nanos, Hear& hear) = 0;
 };
 
-class EpollTraffic final : public Traffic {
+class EpollDriver final : public SocketDriver {
  public:
-  explicit EpollTraffic(const std::vector<int>& descriptors)
+  explicit EpollDriver(const std::vector<int>& descriptors)
       : descriptors_(descriptors), set_(epoll_create1(EPOLL_CLOEXEC)) {
     for (size_t n = 0; n < descriptors_.size(); ++n) {
       epoll_event event{};
@@ -50,7 +50,7 @@ class EpollTraffic final : public Traffic {
       is_watched_ = is_watched_ && epoll_ctl(set_, EPOLL_CTL_ADD, descriptors_[n], &event) == 0;
     }
   }
-  ~EpollTraffic() override { close(set_); }
+  ~EpollDriver() override { close(set_); }
 
   bool send(size_t client, std::string_view request) override {
     return ::send(descriptors_[client], request.data(), request.size(), MSG_NOSIGNAL) ==
@@ -78,17 +78,17 @@ class EpollTraffic final : public Traffic {
   bool is_watched_ = true;
 };
 
-// Implements Traffic with io_uring. Destroying this object while receives are pending is safe: with
-// IORING_SETUP_DEFER_TASKRUN, the kernel accesses the clients' buffers only during wait() and
+// Implements SocketDriver with io_uring. Destroying this object while receives are pending is safe:
+// with IORING_SETUP_DEFER_TASKRUN, the kernel accesses the clients' buffers only during wait() and
 // send().
-class RingTraffic final : public Traffic {
+class UringDriver final : public SocketDriver {
  public:
-  explicit RingTraffic(const std::vector<int>& descriptors) : clients_(descriptors.size()) {
+  explicit UringDriver(const std::vector<int>& descriptors) : clients_(descriptors.size()) {
     for (size_t n = 0; n < clients_.size(); ++n) {
       clients_[n].descriptor = descriptors[n];
     }
   }
-  ~RingTraffic() override {
+  ~UringDriver() override {
     if (is_open_) {
       io_uring_queue_exit(&ring_);
     }
@@ -174,18 +174,18 @@ class RingTraffic final : public Traffic {
 
 // Client n uses descriptors[n]. The descriptors must stay open as long as the returned object
 // exists.
-std::unique_ptr<Traffic> open_traffic(const std::vector<int>& descriptors) {
-  auto ring = std::make_unique<RingTraffic>(descriptors);
+std::unique_ptr<SocketDriver> open_traffic(const std::vector<int>& descriptors) {
+  auto ring = std::make_unique<UringDriver>(descriptors);
   if (ring->open()) {
     return ring;
   }
-  return std::make_unique<EpollTraffic>(descriptors);
+  return std::make_unique<EpollDriver>(descriptors);
 }
 
 class ClosedLoop {
  public:
-  ClosedLoop(const std::vector<uint16_t>& ports, uint32_t clients, Extent extent,
-             Conversation& conversation)
+  ClosedLoop(const std::vector<uint16_t>& ports, uint32_t clients, RunLength extent,
+             LoadGenerator& conversation)
       : conversation_(conversation),
         answers_(clients),
         sent_at_(clients),
@@ -208,12 +208,12 @@ class ClosedLoop {
   ClosedLoop(const ClosedLoop&) = delete;
   ClosedLoop& operator=(const ClosedLoop&) = delete;
 
-  Ran run() {
+  LoopResult run() {
     begun_ = heard_at_ = Time::now();
     for (size_t n = 0; n < answers_.size(); ++n) {
       go_on(n, begun_);
     }
-    Traffic::Hear on_bytes = [this](size_t n, std::string_view bytes) { hear(n, bytes); };
+    SocketDriver::Hear on_bytes = [this](size_t n, std::string_view bytes) { hear(n, bytes); };
     while (true) {
       const auto wait = rate_.send_due(std::chrono::milliseconds(500),
                                        [this](size_t n, Time::time_point due) { send(n, due); });
@@ -253,9 +253,10 @@ class ClosedLoop {
     std::string& answer = answers_[n];
     answer.append(bytes);
     switch (conversation_.hear(n, answer)) {
-      case Conversation::Heard::kPart: return;
-      case Conversation::Heard::kWhole: break;
-      case Conversation::Heard::kWrong: fail("a client got an unexpected response: " + answer);
+      case LoadGenerator::ResponseStatus::kPart: return;
+      case LoadGenerator::ResponseStatus::kWhole: break;
+      case LoadGenerator::ResponseStatus::kWrong:
+        fail("a client got an unexpected response: " + answer);
     }
     answer.clear();
     ++ran_.operations;
@@ -264,17 +265,17 @@ class ClosedLoop {
     go_on(n, now);
   }
 
-  Conversation& conversation_;
+  LoadGenerator& conversation_;
   std::vector<int> descriptors_;
   std::vector<std::string> answers_;  // partial responses
   std::vector<Time::time_point> sent_at_;
-  std::unique_ptr<Traffic> traffic_;
-  const Extent extent_;
+  std::unique_ptr<SocketDriver> traffic_;
+  const RunLength extent_;
   FixedRate rate_;
   Time::time_point begun_;
   Time::time_point heard_at_;
   uint64_t sent_ = 0;
-  Ran ran_;
+  LoopResult ran_;
 };
 
 }  // namespace
@@ -297,8 +298,8 @@ std::chrono::nanoseconds FixedRate::send_due(
   return wait_max;
 }
 
-Ran run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, Extent extent,
-                    Conversation& conversation) {
+LoopResult run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, RunLength extent,
+                           LoadGenerator& conversation) {
   return ClosedLoop(ports, clients, extent, conversation).run();
 }
 

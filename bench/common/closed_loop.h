@@ -18,14 +18,14 @@
 namespace quorate::bench {
 
 // Generates the requests of all clients and checks the responses.
-class Conversation {
+class LoadGenerator {
  public:
-  enum class Heard : uint8_t {
+  enum class ResponseStatus : uint8_t {
     kPart,   // the response is incomplete
     kWhole,  // the request succeeded
     kWrong,  // an error or an invalid response
   };
-  virtual ~Conversation() = default;
+  virtual ~LoadGenerator() = default;
   // Called at the start of each run, which uses new connections.
   virtual void on_connect(size_t /*clients*/) {}
   // Returns the next request of `client`. The bytes are valid until the next call.
@@ -33,11 +33,11 @@ class Conversation {
   // Checks the response to the request of `client`. `answer` has all bytes received since that
   // request. If the result is kPart (incomplete), this is called again when more bytes have
   // arrived.
-  [[nodiscard]] virtual Heard hear(size_t client, std::string_view answer) = 0;
+  [[nodiscard]] virtual ResponseStatus hear(size_t client, std::string_view answer) = 0;
 };
 
 // The length of a run. The clients stop sending when either limit is reached.
-struct Extent {
+struct RunLength {
   uint64_t operations = UINT64_MAX;
   double seconds = HUGE_VAL;
   double per_second = 0;  // if not zero, requests are sent at this FixedRate
@@ -62,7 +62,7 @@ class FixedRate {
   Time::time_point due_ = {};  // zero until the first request
 };
 
-struct Ran {
+struct LoopResult {
   uint64_t operations = 0;  // completed requests; a run waits for all that it has sent
   double seconds = 0;
   Histogram took;  // latency of each request, in nanoseconds
@@ -72,7 +72,7 @@ struct Ran {
 
 // Runs the clients, and returns once all requests have been answered. An error response or a lost
 // connection aborts the benchmark. Client n connects to ports[n % ports.size()].
-Ran run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, Extent extent,
-                    Conversation& conversation);
+LoopResult run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, RunLength extent,
+                           LoadGenerator& conversation);
 
 }  // namespace quorate::bench

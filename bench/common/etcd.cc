@@ -60,7 +60,7 @@ ProtoField field_in(std::string_view message, uint64_t tag) {
 
 // The client side of one gRPC connection, with one call at a time. It only encodes and decodes; the
 // caller does the I/O.
-class Channel {
+class GrpcChannel {
  public:
   // Starts a gRPC call. Returns the bytes to send, which are valid until the next call().
   std::string_view call(const std::string& method, const std::string& message) {
@@ -156,36 +156,37 @@ class Channel {
   size_t seen_ = 0;
 };
 
-class Calls final : public Conversation {
+class GrpcLoadGenerator final : public LoadGenerator {
  public:
   using Call = std::pair<std::string, std::string>;  // the method and the message
   using Make = std::function<Call(size_t client)>;
   using Take = std::function<void(size_t client, const std::string& message)>;
 
-  Calls(Make make, Take take) : make_(std::move(make)), take_(std::move(take)) {}
+  GrpcLoadGenerator(Make make, Take take) : make_(std::move(make)), take_(std::move(take)) {}
   void on_connect(size_t clients) override { channels_.assign(clients, {}); }
   std::string_view next(size_t client) override {
     const auto [method, message] = make_(client);
     return channels_[client].call(method, message);
   }
-  Heard hear(size_t client, std::string_view answer) override {
+  ResponseStatus hear(size_t client, std::string_view answer) override {
     const std::optional<std::string> message = channels_[client].hear(answer);
     if (message) {
       take_(client, *message);
     }
-    return message ? Heard::kWhole : Heard::kPart;
+    return message ? ResponseStatus::kWhole : ResponseStatus::kPart;
   }
 
  private:
   const Make make_;
   const Take take_;
-  std::vector<Channel> channels_;
+  std::vector<GrpcChannel> channels_;
 };
 
 std::string ask_etcd(uint16_t port, const std::string& method, const std::string& message) {
   std::string response;
-  Calls calls([&](size_t) { return Calls::Call("/etcdserverpb." + method, message); },
-              [&response](size_t, const std::string& heard) { response = heard; });
+  GrpcLoadGenerator calls(
+      [&](size_t) { return GrpcLoadGenerator::Call("/etcdserverpb." + method, message); },
+      [&response](size_t, const std::string& heard) { response = heard; });
   (void)run_closed_loop({port}, 1, {1}, calls);
   return response;
 }
@@ -202,7 +203,7 @@ uint64_t revision_of(const EtcdStore& store) {
 
 }  // namespace
 
-EtcdStore::EtcdStore(const std::string& directory) : Store(3) {
+EtcdStore::EtcdStore(const std::string& directory) : StoreUnderTest(3) {
   const auto url = [](int port) { return "http://127.0.0.1:" + std::to_string(port); };
   std::string members;
   for (const uint16_t port : ports()) {
@@ -214,7 +215,7 @@ EtcdStore::EtcdStore(const std::string& directory) : Store(3) {
   std::filesystem::create_directories(directory);
   for (const uint16_t port : ports()) {
     const std::string name = std::to_string(port);
-    programs_.push_back(std::make_unique<Program>(
+    programs_.push_back(std::make_unique<ChildProcess>(
         Words{find_program("etcd"), "--name", name, "--data-dir", directory + "/" + name,
               "--listen-client-urls", url(port), "--advertise-client-urls", url(port),
               "--listen-peer-urls", url(port + 100), "--initial-advertise-peer-urls",
@@ -238,22 +239,24 @@ uint16_t EtcdStore::leader() const {
   fail("etcd has no leader");
 }
 
-Side etcd_puts(const EtcdStore& store, uint32_t clients) {
+Contender etcd_puts(const EtcdStore& store, uint32_t clients) {
   const auto put = [value = proto_field(2, std::string(100, 'x')),
                     asked = uint64_t{0}](size_t) mutable {
-    return Calls::Call("/etcdserverpb.KV/Put",
-                       proto_field(1, "key:" + digits_of(asked++ * 7'919 % kEtcdKeys)) + value);
+    return GrpcLoadGenerator::Call(
+        "/etcdserverpb.KV/Put",
+        proto_field(1, "key:" + digits_of(asked++ * 7'919 % kEtcdKeys)) + value);
   };
   const auto check = [&store](uint64_t puts) {
-    return Proof("keys in etcd", field_in(range_of_keys(store), 4).number,
-                 std::min(puts, kEtcdKeys));
+    return WorkloadEvidence("keys in etcd", field_in(range_of_keys(store), 4).number,
+                            std::min(puts, kEtcdKeys));
   };
-  return {&store, std::make_unique<Calls>(put, [](size_t, const std::string&) {}), check, clients};
+  return {&store, std::make_unique<GrpcLoadGenerator>(put, [](size_t, const std::string&) {}),
+          check, clients};
 }
 
 // In etcd, a lock writes a key and an unlock deletes it. Each request therefore creates one
 // revision, which is how the check below counts the requests that took effect.
-Side etcd_locks(const EtcdStore& store, uint32_t clients) {
+Contender etcd_locks(const EtcdStore& store, uint32_t clients) {
   const uint16_t port = store.leader();
   for (uint64_t lease = 1; lease <= clients; ++lease) {
     (void)ask_etcd(port, "Lease/LeaseGrant", proto_field(1, 3'600) + proto_field(2, lease));
@@ -262,18 +265,18 @@ Side etcd_locks(const EtcdStore& store, uint32_t clients) {
   const auto make = [held](size_t client) {
     const std::string& key = (*held)[client];
     if (key.empty()) {
-      return Calls::Call("/v3lockpb.Lock/Lock",
-                         proto_field(1, digits_of(client)) + proto_field(2, client + 1));
+      return GrpcLoadGenerator::Call(
+          "/v3lockpb.Lock/Lock", proto_field(1, digits_of(client)) + proto_field(2, client + 1));
     }
-    return Calls::Call("/v3lockpb.Lock/Unlock", proto_field(1, key));
+    return GrpcLoadGenerator::Call("/v3lockpb.Lock/Unlock", proto_field(1, key));
   };
   const auto take = [held](size_t client, const std::string& message) {
     (*held)[client] = field_in(message, 2).bytes;
   };
   const auto check = [&store, before = revision_of(store)](uint64_t requests) {
-    return Proof("revisions in etcd", revision_of(store) - before, requests);
+    return WorkloadEvidence("revisions in etcd", revision_of(store) - before, requests);
   };
-  return {&store, std::make_unique<Calls>(make, take), check, clients};
+  return {&store, std::make_unique<GrpcLoadGenerator>(make, take), check, clients};
 }
 
 }  // namespace quorate::bench

@@ -10,7 +10,7 @@
 namespace quorate::bench {
 
 // A cluster of three etcd processes on this machine, with default settings.
-class EtcdStore final : public Store {
+class EtcdStore final : public StoreUnderTest {
  public:
   explicit EtcdStore(const std::string& directory);
   // Returns "none" if etcd is not in PATH.
@@ -19,8 +19,8 @@ class EtcdStore final : public Store {
 };
 
 // Returns a workload of etcd puts, with the same keys and values as set_workload() uses for SET.
-[[nodiscard]] Side etcd_puts(const EtcdStore& store, uint32_t clients);
+[[nodiscard]] Contender etcd_puts(const EtcdStore& store, uint32_t clients);
 // Returns a workload in which each client locks and unlocks its own lock, under its own lease.
-[[nodiscard]] Side etcd_locks(const EtcdStore& store, uint32_t clients);
+[[nodiscard]] Contender etcd_locks(const EtcdStore& store, uint32_t clients);
 
 }  // namespace quorate::bench

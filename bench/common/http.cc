@@ -78,11 +78,11 @@ uint64_t json_number(const std::string& json, const std::string& field) {
   return std::strtoull(json.c_str() + at + field.size() + 3, nullptr, 10);
 }
 
-Conversation::Heard HttpConversation::hear(size_t, std::string_view answer) {
+LoadGenerator::ResponseStatus HttpLoadGenerator::hear(size_t, std::string_view answer) {
   if (http_size(answer) == 0) {
-    return Heard::kPart;
+    return ResponseStatus::kPart;
   }
-  return answer.starts_with(kGood) ? Heard::kWhole : Heard::kWrong;
+  return answer.starts_with(kGood) ? ResponseStatus::kWhole : ResponseStatus::kWrong;
 }
 
 }  // namespace quorate::bench

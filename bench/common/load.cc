@@ -48,7 +48,7 @@ constexpr int kNodeArguments = 14;
 
 // Keeps all leaders on one node, such as the node that generates the load. Every 200 ms, transfers
 // all leaderships of this node to the preferred node.
-void yield_leadership(Host& host, NodeId preferred) {
+void yield_leadership(InProcessHost& host, NodeId preferred) {
   for (const GroupId id : host.node->group_ids()) {
     node::Group* const group = host.node->group(id);
     if (group->leads()) {
@@ -65,7 +65,7 @@ std::string address_of(const HostOptions& options, uint32_t node) {
   return "127.0.0.1:" + std::to_string(options.port + node);
 }
 
-Host::Host(const HostOptions& options)
+InProcessHost::InProcessHost(const HostOptions& options)
     : loop({Duration::micros(options.is_smallest ? 0 : options.spin_us)}) {
   const std::string directory = options.directory + "/" + std::to_string(options.id);
   std::filesystem::create_directories(directory);
@@ -92,9 +92,9 @@ Host::Host(const HostOptions& options)
   }
 }
 
-Host::~Host() = default;
+InProcessHost::~InProcessHost() = default;
 
-node::Options Host::node_options(const HostOptions& options) const {
+node::Options InProcessHost::node_options(const HostOptions& options) const {
   node::Options result;
   result.id = NodeId(options.id);
   for (uint32_t n = 1; n <= options.members; ++n) {
@@ -114,12 +114,12 @@ node::Options Host::node_options(const HostOptions& options) const {
   return result;
 }
 
-void Host::run_for(Duration duration) {
+void InProcessHost::run_for(Duration duration) {
   loop.start(clock.now() + duration, [this] { loop.stop(); });
   loop.run();
 }
 
-bool Host::run_until(const std::function<bool()>& condition, Duration limit) {
+bool InProcessHost::run_until(const std::function<bool()>& condition, Duration limit) {
   const Instant end = clock.now() + limit;
   while (!condition()) {
     if (clock.now() >= end) {
@@ -130,12 +130,12 @@ bool Host::run_until(const std::function<bool()>& condition, Duration limit) {
   return true;
 }
 
-void Host::await(std::string_view what, const std::function<bool()>& condition) {
+void InProcessHost::await(std::string_view what, const std::function<bool()>& condition) {
   require(run_until(condition, Duration::seconds(kTimeoutSeconds)),
           "timed out waiting for " + std::string(what));
 }
 
-bool Host::leads_all() {
+bool InProcessHost::leads_all() {
   // Until the cluster has been created, no node has any groups.
   bool all = !node->founding().is_pending() && node->group_ids().size() >= node->groups();
   for (const GroupId id : node->group_ids()) {
@@ -170,7 +170,7 @@ int node_main(int argc, char** argv) {
   options.prefer = static_cast<uint32_t>(std::atoi(argv[11]));
   options.places = std::string(argv[12]) == "places";
   options.syncs = std::string(argv[13]) == "always";
-  Host host(options);
+  InProcessHost host(options);
   if (options.prefer != 0) {
     yield_leadership(host, NodeId(options.prefer));
   }
@@ -185,7 +185,7 @@ using kv::PutMany;
 
 class Clients {
  public:
-  Clients(Host& host, const LoadOptions& options)
+  Clients(InProcessHost& host, const LoadOptions& options)
       : host_(host),
         options_(options),
         value_(options.value_bytes, 'v'),
@@ -200,7 +200,7 @@ class Clients {
   void measure(bool on) { measuring_ = on; }
   void stop() { stopping_ = true; }
   [[nodiscard]] bool idle() const { return in_flight_ == 0; }
-  [[nodiscard]] Proof find_last_keys() const {
+  [[nodiscard]] WorkloadEvidence find_last_keys() const {
     std::vector<StoredKey> keys;
     for (const auto& [group, number] : last_) {
       keys.push_back({group, {}});
@@ -235,20 +235,20 @@ class Clients {
     last_[client] = {command.group, first};
     ++in_flight_;
     const Instant begun = host_.clock.now();
-    host_.node->propose(
-        command,
-        [this, client, begun](const Status& status, std::string_view answer, const state::Origin&) {
-          require_done(status, answer);
-          --in_flight_;
-          if (measuring_) {
-            result.latency.record(host_.clock.now() - begun);
-            ++result.requests;
-            result.items += options_.batch;
-          }
-          if (!stopping_) {
-            send(client);
-          }
-        });
+    host_.node->propose(command,
+                        [this, client, begun](const Status& status, std::string_view answer,
+                                              const state::AnswerOrigin&) {
+                          require_done(status, answer);
+                          --in_flight_;
+                          if (measuring_) {
+                            result.latency.record(host_.clock.now() - begun);
+                            ++result.requests;
+                            result.items += options_.batch;
+                          }
+                          if (!stopping_) {
+                            send(client);
+                          }
+                        });
   }
 
   void make_batch(uint64_t first) {
@@ -269,7 +269,7 @@ class Clients {
     }
   }
 
-  Host& host_;
+  InProcessHost& host_;
   const LoadOptions options_;
   const std::string value_;
   Prng prng_;
@@ -308,8 +308,8 @@ void require_done(const Status& status, std::string_view answer) {
   }
 }
 
-Proof find_keys(Host& host, const std::vector<StoredKey>& keys, std::string_view value,
-                state::ReadMode mode) {
+WorkloadEvidence find_keys(InProcessHost& host, const std::vector<StoredKey>& keys,
+                           std::string_view value, state::ReadMode mode) {
   uint64_t answered = 0;
   uint64_t found = 0;
   for (const StoredKey& stored : keys) {
@@ -319,7 +319,7 @@ Proof find_keys(Host& host, const std::vector<StoredKey>& keys, std::string_view
     kv::encode(get, body);
     host.node->query(
         {stored.group, state::ServiceId::kKv, mode, body, Duration::seconds(kTimeoutSeconds)},
-        [&](const Status& status, std::string_view answer, const state::Origin&) {
+        [&](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
           require_done(status, answer);
           if (answer.find(value) != std::string_view::npos) {
             ++found;
@@ -332,7 +332,7 @@ Proof find_keys(Host& host, const std::vector<StoredKey>& keys, std::string_view
 }
 
 LoadResult run_load(Cluster& cluster, const LoadOptions& options, Duration duration) {
-  Host& host = cluster.host();
+  InProcessHost& host = cluster.host();
   Clients clients(host, options);
   clients.start();
   host.run_for(duration / 5);
@@ -365,7 +365,7 @@ Cluster::Cluster(const HostOptions& options, uint32_t members) {
   }
   own.id = 1;
   own.priority = 10;
-  host_ = std::make_unique<Host>(own);
+  host_ = std::make_unique<InProcessHost>(own);
   host_->await("the load-generating node to become leader", [this] { return host_->leads_all(); });
   // A new node preallocates spare WAL segments in the background. Wait until it has finished, so
   // that this disk traffic does not affect the results.

@@ -23,8 +23,9 @@
 
 namespace quorate::bench {
 
-// The options of a Host, which is one real node with its own event loop, log files and sockets. One
-// node runs in the bench's process, together with the load. The others are child processes
+// The options of an InProcessHost, which is one real node with its own event loop, log files and
+// sockets. One node runs in the bench's process, together with the load. The others are child
+// processes
 // ("quorate-bench node ..."). The nodes communicate over loopback TCP.
 struct HostOptions {
   uint32_t id = 1;
@@ -49,13 +50,13 @@ struct HostOptions {
 
 [[nodiscard]] std::string address_of(const HostOptions& options, uint32_t node);
 
-class Host {
+class InProcessHost {
  public:
   // Prints the reason and ends the process if the node cannot start.
-  explicit Host(const HostOptions& options);
-  ~Host();
-  Host(const Host&) = delete;
-  Host& operator=(const Host&) = delete;
+  explicit InProcessHost(const HostOptions& options);
+  ~InProcessHost();
+  InProcessHost(const InProcessHost&) = delete;
+  InProcessHost& operator=(const InProcessHost&) = delete;
 
   void run_for(Duration duration);
   // Runs the event loop and checks `condition` every millisecond. Returns false if it has not
@@ -91,7 +92,7 @@ class Child {
 
  private:
   HostOptions options_;
-  std::optional<Program> program_;
+  std::optional<ChildProcess> program_;
 };
 
 struct LoadOptions {
@@ -106,10 +107,10 @@ struct LoadResult {
   uint64_t items = 0;  // keys written by acknowledged requests
   uint64_t requests = 0;
   double seconds = 0;
-  double cpu_seconds = 0;      // all processes of the cluster, including the load
-  uint64_t syncs = 0;          // log syncs on the node with the load
-  Histogram latency;           // ns per request
-  std::optional<Proof> proof;  // the result of reading keys back; set by run_load()
+  double cpu_seconds = 0;                 // all processes of the cluster, including the load
+  uint64_t syncs = 0;                     // log syncs on the node with the load
+  Histogram latency;                      // ns per request
+  std::optional<WorkloadEvidence> proof;  // the result of reading keys back; set by run_load()
 
   [[nodiscard]] double per_second() const { return static_cast<double>(items) / seconds; }
   // Returns a text with the latency (p50, p99 and p99.9 in microseconds), the CPU seconds per
@@ -127,8 +128,8 @@ struct StoredKey {
   std::string key;
 };
 // Reads the keys back, and fails the run unless each has `value`.
-[[nodiscard]] Proof find_keys(Host& host, const std::vector<StoredKey>& keys,
-                              std::string_view value, state::ReadMode mode = {});
+[[nodiscard]] WorkloadEvidence find_keys(InProcessHost& host, const std::vector<StoredKey>& keys,
+                                         std::string_view value, state::ReadMode mode = {});
 
 // Warms up for a fifth of `duration`, measures for `duration`, and waits for the requests in
 // flight. Finally reads back the last key that each client wrote.
@@ -139,7 +140,7 @@ struct StoredKey {
 class Cluster {
  public:
   Cluster(const HostOptions& options, uint32_t members);
-  [[nodiscard]] Host& host() { return *host_; }
+  [[nodiscard]] InProcessHost& host() { return *host_; }
   [[nodiscard]] double cpu_seconds() const;
 
  private:
@@ -147,7 +148,7 @@ class Cluster {
   [[nodiscard]] static bool settled(const std::string& directory, uint32_t members);
 
   std::vector<std::unique_ptr<Child>> children_;
-  std::unique_ptr<Host> host_;
+  std::unique_ptr<InProcessHost> host_;
 };
 
 }  // namespace quorate::bench

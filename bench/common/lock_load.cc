@@ -33,7 +33,7 @@ bool is_good(LockProtocol protocol, const std::string& answer) {
 
 // ---- the resource -------------------------------------------------------------------------------
 
-struct Resource {
+struct LockedResource {
   uint32_t readers = 0;
   uint32_t writers = 0;
   Time::time_point released = {};  // time of the last release
@@ -56,7 +56,7 @@ struct Worker {
 // A scheduled release: worker `number` releases its lock at the time `until`. The release is
 // skipped if `life` no longer equals Worker::life, which grows whenever the worker takes a new
 // owner name.
-struct Stay {
+struct ScheduledRelease {
   uint32_t number;
   uint64_t life;
   Time::time_point until;
@@ -133,7 +133,7 @@ class LockLoad {
   void let_go() {
     const Time::time_point now = Time::now();
     while (!inside_.empty() && inside_.front().until <= now) {
-      const Stay stay = inside_.front();
+      const ScheduledRelease stay = inside_.front();
       inside_.pop_front();
       Worker& worker = workers_[stay.number];
       if (worker.inside && worker.life == stay.life) {
@@ -291,7 +291,7 @@ class LockLoad {
   }
 
   void enter(Worker& worker, Time::time_point now) {
-    Resource& resource = resources_[worker.resource];
+    LockedResource& resource = resources_[worker.resource];
     require(resource.writers == 0 && (worker.shared || resource.readers == 0),
             "mutual exclusion was violated: a lock has two conflicting holders");
     has_granted_ = has_granted_ || worker.sent > fault_at_;
@@ -308,7 +308,7 @@ class LockLoad {
   void leave(Worker& worker) {
     if (worker.inside) {
       worker.inside = false;
-      Resource& resource = resources_[worker.resource];
+      LockedResource& resource = resources_[worker.resource];
       (worker.shared ? resource.readers : resource.writers) -= 1;
     }
   }
@@ -317,10 +317,10 @@ class LockLoad {
   const Time::duration hold_ = std::chrono::milliseconds(options_.hold_ms);
   FixedRate rate_{options_.per_second / 2};  // paces the acquires, half of all operations
   Prng prng_;
-  std::vector<Resource> resources_;
+  std::vector<LockedResource> resources_;
   std::vector<Worker> workers_;
-  std::deque<Stay> inside_;     // the scheduled releases, earliest first
-  std::vector<uint32_t> lost_;  // workers without a connection
+  std::deque<ScheduledRelease> inside_;  // the scheduled releases, earliest first
+  std::vector<uint32_t> lost_;           // workers without a connection
   const int ready_ = epoll_create1(EPOLL_CLOEXEC);
   LockLoadResult result_;
   Time::time_point begun_;

@@ -32,10 +32,10 @@
 
 namespace quorate::bench {
 
-Relay::Relay(std::chrono::milliseconds round_trip)
+LatencyProxy::LatencyProxy(std::chrono::milliseconds round_trip)
     : round_trip_(round_trip), thread_([this] { run(); }) {}
 
-Relay::~Relay() {
+LatencyProxy::~LatencyProxy() {
   ends_ = true;
   thread_.join();
   for (const auto& [target, listener] : listeners_) {
@@ -47,7 +47,7 @@ Relay::~Relay() {
   }
 }
 
-uint16_t Relay::port_to(uint16_t target) {
+uint16_t LatencyProxy::port_to(uint16_t target) {
   const std::lock_guard lock(mutex_);
   if (!listeners_.contains(target)) {
     listeners_.emplace(target, listen_anywhere(SOCK_NONBLOCK));
@@ -55,7 +55,7 @@ uint16_t Relay::port_to(uint16_t target) {
   return listeners_.at(target).port;
 }
 
-void Relay::run() {
+void LatencyProxy::run() {
   while (!ends_) {
     wait();
     accept_all();
@@ -73,11 +73,11 @@ void Relay::run() {
 }
 
 // The listeners are not polled, so a new connection may wait for up to 10 ms.
-void Relay::wait() {
+void LatencyProxy::wait() {
   Time::time_point until = Time::now() + std::chrono::milliseconds(10);
   std::vector<pollfd> watched;
   for (const Connection& connection : connections_) {
-    for (const Direction* const direction : {&connection.there, &connection.back}) {
+    for (const ProxyDirection* const direction : {&connection.there, &connection.back}) {
       if (!direction->has_ended) {
         watched.push_back({direction->source, POLLIN, 0});
       }
@@ -93,7 +93,7 @@ void Relay::wait() {
   ppoll(watched.data(), watched.size(), &pause, nullptr);
 }
 
-void Relay::accept_all() {
+void LatencyProxy::accept_all() {
   const std::lock_guard lock(mutex_);
   for (const auto& [port, listener] : listeners_) {
     const int caller = accept4(listener.descriptor, nullptr, nullptr, SOCK_CLOEXEC);
@@ -108,7 +108,7 @@ void Relay::accept_all() {
   }
 }
 
-void Relay::read_from(Direction& direction) {
+void LatencyProxy::read_from(ProxyDirection& direction) {
   const ssize_t size = recv(direction.source, buffer_.data(), buffer_.size(), MSG_DONTWAIT);
   if (direction.has_ended || (size < 0 && errno == EAGAIN)) {
     return;
@@ -121,7 +121,7 @@ void Relay::read_from(Direction& direction) {
       buffer_.substr(0, direction.has_ended ? 0 : static_cast<size_t>(size)));
 }
 
-bool Relay::deliver(Direction& direction) {
+bool LatencyProxy::deliver(ProxyDirection& direction) {
   direction.is_blocked = false;
   while (!direction.flying.empty() && direction.flying.front().first <= Time::now()) {
     std::string& bytes = direction.flying.front().second;
@@ -159,7 +159,7 @@ std::string rabbit_node(int node) { return "bench" + std::to_string(node) + "@lo
 
 }  // namespace
 
-Program::Program(std::vector<std::string> words, const std::string& log) {
+ChildProcess::ChildProcess(std::vector<std::string> words, const std::string& log) {
   const pid_t parent = getpid();
   pid_ = fork();
   ASSERT(pid_ >= 0, "cannot start a process");
@@ -185,16 +185,16 @@ Program::Program(std::vector<std::string> words, const std::string& log) {
   _exit(127);
 }
 
-Program::~Program() {
+ChildProcess::~ChildProcess() {
   if (pid_ > 0) {
     kill(pid_, SIGKILL);
     waitpid(pid_, nullptr, 0);
   }
 }
 
-double Program::cpu_seconds() const { return cpu_seconds_of(pid_); }
+double ChildProcess::cpu_seconds() const { return cpu_seconds_of(pid_); }
 
-double Program::resident_mb() const {
+double ChildProcess::resident_mb() const {
   std::ifstream file("/proc/" + std::to_string(pid_) + "/statm");
   double total = 0;
   double resident = 0;
@@ -202,7 +202,7 @@ double Program::resident_mb() const {
   return resident * static_cast<double>(sysconf(_SC_PAGESIZE)) / (1024.0 * 1024.0);
 }
 
-void Program::signal(int number) const { kill(pid_, number); }
+void ChildProcess::signal(int number) const { kill(pid_, number); }
 
 double cpu_seconds_of(pid_t pid) {
   clockid_t id;
@@ -254,35 +254,35 @@ std::string version_in(const std::string& text) {
   return "none";
 }
 
-Store::Store(uint32_t nodes) {
+StoreUnderTest::StoreUnderTest(uint32_t nodes) {
   const uint16_t base = take_ports();
   for (uint32_t node = 1; node <= nodes; ++node) {
     ports_.push_back(static_cast<uint16_t>(base + node));
   }
 }
 
-double Store::cpu_seconds() const {
+double StoreUnderTest::cpu_seconds() const {
   const std::vector<double> each = cpu_seconds_of_each();
   return std::accumulate(each.begin(), each.end(), 0.0);
 }
 
-std::vector<double> Store::cpu_seconds_of_each() const {
+std::vector<double> StoreUnderTest::cpu_seconds_of_each() const {
   std::vector<double> each;
-  for (const std::unique_ptr<Program>& program : programs_) {
+  for (const std::unique_ptr<ChildProcess>& program : programs_) {
     each.push_back(program == nullptr ? 0 : program->cpu_seconds());
   }
   return each;
 }
 
-double Store::resident_mb() const {
+double StoreUnderTest::resident_mb() const {
   double greatest = 0;
-  for (const std::unique_ptr<Program>& program : programs_) {
+  for (const std::unique_ptr<ChildProcess>& program : programs_) {
     greatest = std::max(greatest, program == nullptr ? 0 : program->resident_mb());
   }
   return greatest;
 }
 
-void Store::wait_until_idle() const {
+void StoreUnderTest::wait_until_idle() const {
   constexpr std::chrono::duration<double> kCpuSampleTime(0.03);
   for (int polls = 0; polls < 300; ++polls) {
     const double before = cpu_seconds();
@@ -293,9 +293,9 @@ void Store::wait_until_idle() const {
   }
 }
 
-RedisStore::RedisStore(const std::string& directory) : Store(1) {
+RedisStore::RedisStore(const std::string& directory) : StoreUnderTest(1) {
   std::filesystem::create_directories(directory);
-  programs_.push_back(std::make_unique<Program>(
+  programs_.push_back(std::make_unique<ChildProcess>(
       Words{find_program("redis-server"), "--port", std::to_string(leader()), "--bind", "127.0.0.1",
             "--dir", directory, "--save", "", "--appendonly", "yes", "--appendfsync", "always"},
       directory + "/log"));
@@ -314,8 +314,8 @@ std::string RedisStore::version() {
 }
 
 QuorateStore::QuorateStore(const Arguments& arguments, const std::string& directory, uint32_t nodes,
-                           std::vector<std::string> flags, Relay* relay)
-    : Store(nodes),
+                           std::vector<std::string> flags, LatencyProxy* relay)
+    : StoreUnderTest(nodes),
       directory_(directory),
       is_smallest_(arguments.smallest),
       relay_(relay),
@@ -365,7 +365,7 @@ void QuorateStore::launch_node(uint16_t port) {
                  "--raft-advertise", advertised(port),
                  "--cluster-nodes",  members};
   words.insert(words.end(), flags_.begin(), flags_.end());
-  programs_[place_of(port)] = std::make_unique<Program>(std::move(words), own + ".log");
+  programs_[place_of(port)] = std::make_unique<ChildProcess>(std::move(words), own + ".log");
 }
 
 void QuorateStore::lose_node(uint16_t port) {
@@ -521,7 +521,7 @@ RabbitCluster::RabbitCluster(const std::string& directory)
   settings.close();
   for (int node = 1; node <= kBrokerNodes; ++node) {
     const std::string own = home + "/" + std::to_string(node);
-    programs_.push_back(std::make_unique<Program>(
+    programs_.push_back(std::make_unique<ChildProcess>(
         std::vector<std::string>{
             "/usr/bin/env", "HOME=" + home, "ERL_EPMD_PORT=" + epmd_port_,
             "ERL_EPMD_ADDRESS=127.0.0.1",
@@ -561,7 +561,7 @@ NatsCluster::NatsCluster(const std::string& directory) {
                                  << "\", sync_interval: always }\n"
                                  << "cluster { name: bench, listen: \"127.0.0.1:"
                                  << port + 100 + node << "\", routes: [" << routes << "] }\n";
-    programs_.push_back(std::make_unique<Program>(
+    programs_.push_back(std::make_unique<ChildProcess>(
         std::vector<std::string>{find_program("nats-server"), "-c", own + ".conf"}, own + ".log"));
   }
 }

@@ -29,10 +29,10 @@ namespace quorate::bench {
 //
 // The relay has no bandwidth limit and no congestion window, so bulk transfers are faster than they
 // would be on a real network.
-class Relay {
+class LatencyProxy {
  public:
-  explicit Relay(std::chrono::milliseconds round_trip);
-  ~Relay();
+  explicit LatencyProxy(std::chrono::milliseconds round_trip);
+  ~LatencyProxy();
 
   // Returns the relay port that forwards to `target`.
   [[nodiscard]] uint16_t port_to(uint16_t target);
@@ -41,7 +41,7 @@ class Relay {
   void set_late(uint32_t ppm) { late_ppm_ = ppm; }
 
  private:
-  struct Direction {
+  struct ProxyDirection {
     int source = -1;
     int target = -1;
     // The delayed data, each piece with its delivery time. An empty string marks EOF.
@@ -50,16 +50,16 @@ class Relay {
     bool is_blocked = false;  // the target's buffer is full
   };
   struct Connection {
-    Direction there;
-    Direction back;
+    ProxyDirection there;
+    ProxyDirection back;
   };
 
   void run();
   void wait();
   void accept_all();
-  void read_from(Direction& direction);
+  void read_from(ProxyDirection& direction);
   // Forwards the data whose delay has passed. Returns false if the connection has ended.
-  [[nodiscard]] static bool deliver(Direction& direction);
+  [[nodiscard]] static bool deliver(ProxyDirection& direction);
 
   const std::chrono::microseconds round_trip_;
   std::atomic<uint32_t> late_ppm_ = 0;
@@ -73,13 +73,13 @@ class Relay {
 };
 
 // A child process. It is killed when this object is destroyed, or when this process dies.
-class Program {
+class ChildProcess {
  public:
   // `words` is the argv. Output is appended to the file `log`, or is not redirected if `log` is "".
-  Program(std::vector<std::string> words, const std::string& log);
-  ~Program();
-  Program(const Program&) = delete;
-  Program& operator=(const Program&) = delete;
+  ChildProcess(std::vector<std::string> words, const std::string& log);
+  ~ChildProcess();
+  ChildProcess(const ChildProcess&) = delete;
+  ChildProcess& operator=(const ChildProcess&) = delete;
   [[nodiscard]] double cpu_seconds() const;
   [[nodiscard]] double resident_mb() const;
   void signal(int number) const;
@@ -99,10 +99,10 @@ class Program {
 [[nodiscard]] std::string version_in(const std::string& text);
 
 // The processes of one system under test: a single server, or the nodes of a cluster.
-class Store {
+class StoreUnderTest {
  public:
-  explicit Store(uint32_t nodes);
-  virtual ~Store() = default;
+  explicit StoreUnderTest(uint32_t nodes);
+  virtual ~StoreUnderTest() = default;
   // The client port of each node.
   [[nodiscard]] const std::vector<uint16_t>& ports() const { return ports_; }
   // The port of the node that handles writes without forwarding.
@@ -118,11 +118,11 @@ class Store {
 
  protected:
   std::vector<uint16_t> ports_;
-  std::vector<std::unique_ptr<Program>> programs_;
+  std::vector<std::unique_ptr<ChildProcess>> programs_;
 };
 
 // A single redis-server that syncs every write (appendfsync always).
-class RedisStore final : public Store {
+class RedisStore final : public StoreUnderTest {
  public:
   explicit RedisStore(const std::string& directory);
   // Returns null if redis-server is not in PATH.
@@ -133,10 +133,10 @@ class RedisStore final : public Store {
 // A Quorate cluster with default settings except for `flags`. Methods identify a node by its RESP
 // port. The constructor returns while the cluster is still starting and balancing its leaders, so
 // other measurements can run meanwhile. leader() and leader_of_name() wait for a stable cluster.
-class QuorateStore final : public Store {
+class QuorateStore final : public StoreUnderTest {
  public:
   QuorateStore(const Arguments& arguments, const std::string& directory, uint32_t nodes,
-               std::vector<std::string> flags = {}, Relay* relay = nullptr);
+               std::vector<std::string> flags = {}, LatencyProxy* relay = nullptr);
   ~QuorateStore() override { settled_.wait(); }
 
   void kill_node(uint16_t port) { programs_[place_of(port)].reset(); }
@@ -176,7 +176,7 @@ class QuorateStore final : public Store {
 
   const std::string directory_;
   const bool is_smallest_;
-  Relay* const relay_;  // delays the traffic between the nodes; may be null
+  LatencyProxy* const relay_;  // delays the traffic between the nodes; may be null
   std::vector<std::string> flags_;
   std::shared_future<void> settled_;
 };
@@ -200,9 +200,9 @@ class UsageMeter {
 };
 
 // A three-node cluster of another message broker on this machine.
-class Broker : public Store {
+class Broker : public StoreUnderTest {
  public:
-  Broker() : Store(3) {}
+  Broker() : StoreUnderTest(3) {}
   void wait_until_ready(const MakeWire& wire, const char* name) const;
 };
 

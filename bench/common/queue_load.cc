@@ -36,9 +36,9 @@ struct QueueClient {
   uint32_t queue = 0;
   int descriptor = -1;
   size_t port = 0;
-  std::deque<Asked> asked = {};  // requests in flight, in order
-  Batch batch = {};              // a producer's unconfirmed batch
-  std::vector<Taken> taken = {};
+  std::deque<RequestKind> asked = {};  // requests in flight, in order
+  Batch batch = {};                    // a producer's unconfirmed batch
+  std::vector<ReceivedMessage> taken = {};
   Time::time_point due = {};  // when its current request was due
   Time::time_point again = {};
   std::string heard = {};
@@ -166,7 +166,7 @@ class QueueLoad {
       return;
     }
     if (worker.produces && worker.batch.first != 0) {
-      ask(worker, Asked::kSend);  // resend the batch, whose response was lost
+      ask(worker, RequestKind::kSend);  // resend the batch, whose response was lost
     } else if (keeps_rate(worker)) {
       idle_[worker.produces ? 0 : 1].push_back(worker.number);
     } else {
@@ -177,7 +177,7 @@ class QueueLoad {
     worker.due = due;
     if (!worker.produces) {
       if (phase_ != Phase::kStock) {
-        ask(worker, Asked::kTake);
+        ask(worker, RequestKind::kTake);
       }
       return;
     }
@@ -186,7 +186,7 @@ class QueueLoad {
     if (may_send) {
       worker.batch = {messages_.size() + 1, options_.batch};  // message numbers start at 1
       messages_.resize(messages_.size() + options_.batch, Message{.due = due});
-      ask(worker, Asked::kSend);
+      ask(worker, RequestKind::kSend);
     }
   }
 
@@ -280,7 +280,7 @@ class QueueLoad {
     ++result_.cut;
     close(worker.descriptor);
     worker.descriptor = -1;
-    for (const Taken& taken : worker.taken) {
+    for (const ReceivedMessage& taken : worker.taken) {
       messages_[taken.number - 1].is_doubtful = true;
     }
     worker.asked.clear();
@@ -292,14 +292,14 @@ class QueueLoad {
   [[nodiscard]] std::string name_of(const QueueClient& worker) const {
     return options_.name + "-" + std::to_string(worker.queue);
   }
-  void ask(QueueClient& worker, Asked what) {
+  void ask(QueueClient& worker, RequestKind what) {
     const std::string queue = name_of(worker);
     QueueWire& wire = *worker.wire;
     request_.clear();
     worker.asked.push_back(what);
-    if (what == Asked::kSend) {
+    if (what == RequestKind::kSend) {
       wire.send(queue, worker.batch, options_.names, request_);
-    } else if (what == Asked::kTake) {
+    } else if (what == RequestKind::kTake) {
       wire.consume(queue, {options_.batch, options_.lease_seconds}, request_);
     } else {
       wire.acknowledge(queue, worker.taken, request_);
@@ -308,7 +308,7 @@ class QueueLoad {
         confirm_settled(worker, Time::now());
       }
       if (wire.pipelines() && !keeps_rate(worker)) {
-        worker.asked.push_back(Asked::kTake);
+        worker.asked.push_back(RequestKind::kTake);
         wire.consume(queue, {options_.batch, options_.lease_seconds}, request_);
       }
     }
@@ -344,16 +344,16 @@ class QueueLoad {
   // ---- responses --------------------------------------------------------------------------------
 
   void hear(QueueClient& worker, std::string_view answer) {
-    const Asked asked = worker.asked.front();
+    const RequestKind asked = worker.asked.front();
     worker.asked.pop_front();
     const Time::time_point now = Time::now();
     if (!worker.wire->is_good(answer)) {
       require(options_.fault != nullptr,
               "a client got an unexpected response: " + std::string(answer));
       cut(worker);  // try another node
-    } else if (asked == Asked::kSend) {
+    } else if (asked == RequestKind::kSend) {
       confirm_sent(worker, now);
-    } else if (asked == Asked::kTake) {
+    } else if (asked == RequestKind::kTake) {
       handle_response(worker, answer, now);
     } else {
       confirm_settled(worker, now);
@@ -380,7 +380,7 @@ class QueueLoad {
     if (options_.stock > 0 && phase_ == Phase::kMeasure) {
       result_.dequeue.record(nanos_between(worker.due, now));
     }
-    for (const Taken& taken : worker.taken) {
+    for (const ReceivedMessage& taken : worker.taken) {
       Message& message = messages_.at(taken.number - 1);
       ++message.deliveries;
       message.is_doubtful = false;
@@ -396,13 +396,13 @@ class QueueLoad {
       result_.longest_gap_ms = std::max(result_.longest_gap_ms, seconds_between(last, now) * 1e3);
     }
     last = now;
-    ask(worker, Asked::kSettle);
+    ask(worker, RequestKind::kSettle);
   }
   // Marks the worker's messages as acknowledged. A consumer may acknowledge a message before its
   // producer has received the response to the enqueue. Such a message was never added to the count
   // of outstanding messages (open_), so it is not subtracted.
   void confirm_settled(QueueClient& worker, Time::time_point now) {
-    for (const Taken& taken : worker.taken) {
+    for (const ReceivedMessage& taken : worker.taken) {
       Message& message = messages_[taken.number - 1];
       if (!std::exchange(message.is_settled, true)) {
         ++result_.settled;

@@ -51,7 +51,7 @@ struct QueueLoadResult {
   Histogram enqueue;          // ns from when an enqueue was due until its response
   Histogram dequeue;          // ns from when a consume was due until its response; needs a `stock`
   Histogram delivery;         // ns from when a message was due to be sent until a consumer has it
-  [[nodiscard]] Proof proof() const { return {"messages delivered", delivered, sent}; }
+  [[nodiscard]] WorkloadEvidence proof() const { return {"messages delivered", delivered, sent}; }
   [[nodiscard]] double per_second() const {
     if (seconds > 0) {
       return static_cast<double>(settled) / seconds;

@@ -39,30 +39,32 @@ class HttpWire final : public QueueWire {
              (names ? "?id=" + std::to_string(batch.first) : std::string()),
          body, out);
   }
-  void consume(std::string_view queue, const Take& consume, std::string& out) override {
+  void consume(std::string_view queue, const ReceiveRequest& consume, std::string& out) override {
     post(std::string(queue) + "/consume",
          R"({"limit":)" + std::to_string(consume.limit) + R"(,"lease":")" +
              std::to_string(consume.lease_seconds) + R"(s","wait":")" +
              std::string(kWaitSecondsWord) + R"(s"})",
          out);
   }
-  void acknowledge(std::string_view queue, const std::vector<Taken>& taken,
+  void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& taken,
                    std::string& out) override {
     std::string body = R"({"receipts":[)";
-    for (const Taken& message : taken) {
+    for (const ReceivedMessage& message : taken) {
       body += (&message == taken.data() ? "\"" : ",\"") + message.receipt + "\"";
     }
     post(std::string(queue) + "/ack", body + "]}", out);
   }
 
-  [[nodiscard]] size_t whole(Asked, std::string_view heard) override { return http_size(heard); }
+  [[nodiscard]] size_t whole(RequestKind, std::string_view heard) override {
+    return http_size(heard);
+  }
 
   [[nodiscard]] bool is_good(std::string_view answer) const override {
     return answer.starts_with("HTTP/1.1 2");
   }
-  [[nodiscard]] std::vector<Taken> taken(std::string_view answer) const override {
+  [[nodiscard]] std::vector<ReceivedMessage> taken(std::string_view answer) const override {
     constexpr std::string_view kReceipt = R"("receipt":")";
-    std::vector<Taken> all;
+    std::vector<ReceivedMessage> all;
     for (size_t at = answer.find(kReceipt); at != std::string_view::npos;
          at = answer.find(kReceipt, at + bytes_)) {
       at += kReceipt.size();
@@ -95,24 +97,26 @@ class RespWire final : public QueueWire {
       out += bulk("ID") + bulk(std::to_string(batch.first));
     }
   }
-  void consume(std::string_view queue, const Take& consume, std::string& out) override {
+  void consume(std::string_view queue, const ReceiveRequest& consume, std::string& out) override {
     begin("QUEUE.CONSUME", queue, 6, out);
     out += bulk("COUNT") + bulk(std::to_string(consume.limit)) + bulk("LEASE") +
            bulk(std::to_string(consume.lease_seconds * 1'000)) + bulk("WAIT") + bulk(kWaitWord);
   }
-  void acknowledge(std::string_view queue, const std::vector<Taken>& taken,
+  void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& taken,
                    std::string& out) override {
     begin("QUEUE.ACK", queue, taken.size(), out);
-    for (const Taken& message : taken) {
+    for (const ReceivedMessage& message : taken) {
       out += bulk(message.receipt);
     }
   }
 
-  [[nodiscard]] size_t whole(Asked, std::string_view heard) override { return resp_size(heard); }
+  [[nodiscard]] size_t whole(RequestKind, std::string_view heard) override {
+    return resp_size(heard);
+  }
   [[nodiscard]] bool is_good(std::string_view answer) const override { return answer[0] != '-'; }
-  [[nodiscard]] std::vector<Taken> taken(std::string_view answer) const override {
+  [[nodiscard]] std::vector<ReceivedMessage> taken(std::string_view answer) const override {
     constexpr std::string_view kReceipt = "\r\nreceipt\r\n$";
-    std::vector<Taken> all;
+    std::vector<ReceivedMessage> all;
     for (size_t at = answer.find(kReceipt); at != std::string_view::npos;
          at = answer.find(kReceipt, at + bytes_)) {
       at += kReceipt.size();
@@ -242,7 +246,7 @@ class AmqpWire final : public QueueWire {
  public:
   using QueueWire::QueueWire;
 
-  bool open(int descriptor, const Opening& opening) override {
+  bool open(int descriptor, const OpenOptions& opening) override {
     sent_ = 0;
     const std::string none(4, '\0');  // an empty table
     const std::string declared = big_endian(0, 2) + short_text(opening.queue) + big_endian(2, 1) +
@@ -289,14 +293,15 @@ class AmqpWire final : public QueueWire {
     sent_ += batch.count;
   }
   // An AMQP broker pushes messages to its consumers, so there is no request to send.
-  void consume(std::string_view, const Take&, std::string&) override {}
-  void acknowledge(std::string_view, const std::vector<Taken>& taken, std::string& out) override {
+  void consume(std::string_view, const ReceiveRequest&, std::string&) override {}
+  void acknowledge(std::string_view, const std::vector<ReceivedMessage>& taken,
+                   std::string& out) override {
     constexpr uint64_t kAllBefore = 1;
     out += method(1, kAck, taken.back().receipt + big_endian(kAllBefore, 1));
   }
 
-  size_t whole(Asked asked, std::string_view heard) override {
-    if (asked == Asked::kSend) {
+  size_t whole(RequestKind asked, std::string_view heard) override {
+    if (asked == RequestKind::kSend) {
       return confirmed(heard);
     }
     return delivered(heard);
@@ -305,8 +310,8 @@ class AmqpWire final : public QueueWire {
     const Frame first = frame_at(answer);
     return first.is(kAck) || first.is(kDeliver);
   }
-  [[nodiscard]] std::vector<Taken> taken(std::string_view answer) const override {
-    std::vector<Taken> all;
+  [[nodiscard]] std::vector<ReceivedMessage> taken(std::string_view answer) const override {
+    std::vector<ReceivedMessage> all;
     for (Frame frame = frame_at(answer); frame.size > 0; frame = frame_at(answer)) {
       if (frame.is(kDeliver)) {
         const size_t tag = 5 + read_number(frame.payload, 4, 1);  // offset of the delivery tag
@@ -429,7 +434,7 @@ class NatsWire final : public QueueWire {
  public:
   using QueueWire::QueueWire;
 
-  bool open(int descriptor, const Opening& opening) override {
+  bool open(int descriptor, const OpenOptions& opening) override {
     // The servers do not answer at all until they have a leader for JetStream.
     constexpr timeval kNatsTimeout = {2, 0};
     (void)setsockopt(descriptor, SOL_SOCKET, SO_RCVTIMEO, &kNatsTimeout, sizeof(kNatsTimeout));
@@ -464,7 +469,7 @@ class NatsWire final : public QueueWire {
   }
   // A JetStream pull request stays open until it has delivered all the messages that it asked for,
   // or expires. A new request is sent only when the previous one has ended.
-  void consume(std::string_view queue, const Take& consume, std::string& out) override {
+  void consume(std::string_view queue, const ReceiveRequest& consume, std::string& out) override {
     if (asked_ == 0) {
       asked_ = consume.limit;
       out += publish(
@@ -472,17 +477,18 @@ class NatsWire final : public QueueWire {
           R"({"batch":)" + std::to_string(consume.limit) + R"(,"expires":)" + kWaitNanos + "}");
     }
   }
-  void acknowledge(std::string_view, const std::vector<Taken>& taken, std::string& out) override {
-    for (const Taken& message : taken) {
+  void acknowledge(std::string_view, const std::vector<ReceivedMessage>& taken,
+                   std::string& out) override {
+    for (const ReceivedMessage& message : taken) {
       out += publish(message.receipt, "", "");
     }
   }
 
-  size_t whole(Asked asked, std::string_view heard) override {
+  size_t whole(RequestKind asked, std::string_view heard) override {
     size_t size = 0;
     uint32_t count = 0;
     bool has_ended = false;  // the pull request has expired
-    const uint32_t max = asked == Asked::kSend ? sent_ : UINT32_MAX;
+    const uint32_t max = asked == RequestKind::kSend ? sent_ : UINT32_MAX;
     for (Event event = event_at(heard); event.size > 0 && count < max;
          event = event_at(heard.substr(size))) {
       size += event.size;
@@ -491,7 +497,7 @@ class NatsWire final : public QueueWire {
       }
       has_ended = has_ended || event.head.starts_with("HMSG ");
     }
-    if (asked == Asked::kSend) {
+    if (asked == RequestKind::kSend) {
       return count == max ? size : 0;
     }
     asked_ = has_ended ? 0 : asked_ - std::min(asked_, count);
@@ -500,8 +506,8 @@ class NatsWire final : public QueueWire {
   [[nodiscard]] bool is_good(std::string_view answer) const override {
     return answer.find("\"error\"") == std::string_view::npos && !answer.starts_with("-ERR");
   }
-  [[nodiscard]] std::vector<Taken> taken(std::string_view answer) const override {
-    std::vector<Taken> all;
+  [[nodiscard]] std::vector<ReceivedMessage> taken(std::string_view answer) const override {
+    std::vector<ReceivedMessage> all;
     for (Event event = event_at(answer); event.size > 0; event = event_at(answer)) {
       if (event.is_message()) {  // the head is "MSG subject sid reply size"; acks go to `reply`
         const size_t end = event.head.rfind(' ');

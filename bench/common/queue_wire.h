@@ -20,17 +20,17 @@ struct Batch {
   uint32_t count = 1;
 };
 
-struct Take {
+struct ReceiveRequest {
   uint32_t limit = 1;
   uint32_t lease_seconds = 30;
 };
 
-struct Taken {
+struct ReceivedMessage {
   std::string receipt;
   uint64_t number = 0;
 };
 
-enum class Asked : uint8_t { kSend, kTake, kSettle };
+enum class RequestKind : uint8_t { kSend, kTake, kSettle };
 
 class QueueWire {
  public:
@@ -40,14 +40,14 @@ class QueueWire {
   QueueWire(const QueueWire&) = delete;
   QueueWire& operator=(const QueueWire&) = delete;
 
-  struct Opening {
+  struct OpenOptions {
     std::string_view queue;  // must not need escaping
     bool produces = false;
     uint32_t limit = 1;  // maximum number of messages per consume
   };
   // Performs the protocol's handshake on a new connection, and blocks until it is done. Returns
   // false if the server does not respond as expected.
-  [[nodiscard]] virtual bool open(int descriptor, const Opening& opening) {
+  [[nodiscard]] virtual bool open(int descriptor, const OpenOptions& opening) {
     (void)descriptor, (void)opening;
     return true;
   }
@@ -55,15 +55,15 @@ class QueueWire {
   // The next three functions append a request to `out`. If `names` is true, send() gives the
   // messages deduplication IDs, in the protocols that implement this (HTTP and RESP).
   virtual void send(std::string_view queue, const Batch& batch, bool names, std::string& out) = 0;
-  virtual void consume(std::string_view queue, const Take& consume, std::string& out) = 0;
-  virtual void acknowledge(std::string_view queue, const std::vector<Taken>& taken,
+  virtual void consume(std::string_view queue, const ReceiveRequest& consume, std::string& out) = 0;
+  virtual void acknowledge(std::string_view queue, const std::vector<ReceivedMessage>& taken,
                            std::string& out) = 0;
 
   // Returns the size of the response at the front of `heard`, or zero if it is incomplete.
-  [[nodiscard]] virtual size_t whole(Asked asked, std::string_view heard) = 0;
+  [[nodiscard]] virtual size_t whole(RequestKind asked, std::string_view heard) = 0;
   [[nodiscard]] virtual bool is_good(std::string_view answer) const = 0;
   // Returns the messages in a response to consume().
-  [[nodiscard]] virtual std::vector<Taken> taken(std::string_view answer) const = 0;
+  [[nodiscard]] virtual std::vector<ReceivedMessage> taken(std::string_view answer) const = 0;
   // True if a client may send the next request before the previous response has arrived.
   [[nodiscard]] virtual bool pipelines() const = 0;
   // Returns false if the server sends no response to an acknowledgement. The workload then counts a

@@ -31,7 +31,7 @@ void require(bool holds, std::string_view otherwise) {
   }
 }
 
-Proof::Proof(std::string_view what, uint64_t found, uint64_t expected)
+WorkloadEvidence::WorkloadEvidence(std::string_view what, uint64_t found, uint64_t expected)
     : text_(std::to_string(found) + " " + std::string(what)) {
   require(expected > 0, "nothing to verify: the workload produced 0 " + std::string(what));
   require(found == expected, text_ + ", but " + std::to_string(expected) + " were expected");
@@ -178,14 +178,14 @@ void Report::header() const {
   std::printf("\n%-28s %14s %-10s %14s  %-4s %s\n", "id", "value", "unit", "bar", "ok", "what");
 }
 
-void Report::add(Row row, const Proof& proof) {
+void Report::add(ReportRow row, const WorkloadEvidence& proof) {
   require(std::isfinite(row.value), "the row " + row.id + " has no value");
   row.proof = proof.text();
   const bool barred = std::isfinite(row.bar);
   const char* sign = "";
   const char* verdict = "";
   if (barred) {
-    sign = row.better == Better::kHigher ? ">=" : "<=";
+    sign = row.better == BetterDirection::kHigher ? ">=" : "<=";
     verdict = row.ok() ? "yes" : "NO";
   }
   std::printf("%-28s %14s %-10s %3s %10s  %-4s %s%s%s; checked: %s\n", row.id.c_str(),
@@ -202,11 +202,11 @@ void Report::add(Row row, const Proof& proof) {
 }
 
 void Report::add_values(const std::string& prefix, const std::string& what,
-                        const std::vector<NamedValue>& values, const Proof& proof) {
+                        const std::vector<NamedValue>& values, const WorkloadEvidence& proof) {
   for (const NamedValue& one : values) {
     const bool is_rate = one.unit[0] == '/';
     add({prefix + "_" + one.name, what, one.value, one.unit, HUGE_VAL,
-         is_rate ? Better::kHigher : Better::kLower, ""},
+         is_rate ? BetterDirection::kHigher : BetterDirection::kLower, ""},
         proof);
   }
 }
@@ -214,7 +214,7 @@ void Report::add_values(const std::string& prefix, const std::string& what,
 void Report::skip(std::string id, std::string what, std::string why) {
   std::printf("%-28s %14s %-10s %3s %10s  %-4s %s; skipped: %s\n", id.c_str(), "-", "", "", "", "",
               what.c_str(), why.c_str());
-  Row row;
+  ReportRow row;
   row.id = std::move(id);
   row.what = std::move(what);
   row.value = row.bar = std::numeric_limits<double>::quiet_NaN();
@@ -237,7 +237,7 @@ std::string Report::to_json() const {
   }
   out += "}, \"rows\": [";
   for (size_t i = 0; i < rows_.size(); ++i) {
-    const Row& row = rows_[i];
+    const ReportRow& row = rows_[i];
     const char* verdict = "null";
     if (std::isfinite(row.bar)) {
       verdict = row.ok() ? "true" : "false";
@@ -245,8 +245,8 @@ std::string Report::to_json() const {
     out += (i == 0 ? "\n" : ",\n");
     out += "  {\"id\": " + quoted(row.id) + ", \"what\": " + quoted(row.what) +
            ", \"value\": " + number(row.value) + ", \"unit\": " + quoted(row.unit) +
-           ", \"bar\": " + number(row.bar) +
-           ", \"better\": " + (row.better == Better::kHigher ? "\"higher\"" : "\"lower\"") +
+           ", \"bar\": " + number(row.bar) + ", \"better\": " +
+           (row.better == BetterDirection::kHigher ? "\"higher\"" : "\"lower\"") +
            ", \"ok\": " + verdict + ", \"note\": " + quoted(row.note) +
            ", \"proof\": " + quoted(row.proof) + ", \"figures\": " + json_of(row.metrics) + "}";
   }

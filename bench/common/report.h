@@ -27,8 +27,8 @@ namespace quorate::bench {
 //
 // 1. Bench clients call fail() on an error instead of returning it, so it cannot be overlooked.
 //    They may retry only in a bench that kills a node, or while waiting for a server to start.
-// 2. Report::add() takes a Proof, which can be constructed only if the expected data was found on
-//    the server after the load. A measurement without that check does not compile.
+// 2. Report::add() takes a WorkloadEvidence, which can be constructed only if the expected data was
+//    found on the server after the load. A measurement without that check does not compile.
 
 // The run fails if a server does not respond for this long. The limit only detects hangs, so it is
 // long enough for a heavily loaded machine.
@@ -40,31 +40,33 @@ inline constexpr int kTimeoutSeconds = 120;
 void require(bool holds, std::string_view otherwise);
 
 // Evidence that a workload had its effect, such as the number of written keys that were read back.
-class Proof {
+class WorkloadEvidence {
  public:
   // Fails the run unless `found` equals `expected`, which must not be zero. `found` must come from
   // the server. `what` is a plural, such as "keys read back".
-  Proof(std::string_view what, uint64_t found, uint64_t expected);
+  WorkloadEvidence(std::string_view what, uint64_t found, uint64_t expected);
   [[nodiscard]] const std::string& text() const { return text_; }
 
  private:
   std::string text_;
 };
 
-enum class Better { kHigher, kLower };
+enum class BetterDirection { kHigher, kLower };
 
-struct Row {
+struct ReportRow {
   std::string id;
   std::string what;
   double value = 0;
   std::string unit;
   double bar = 0;
-  Better better = Better::kHigher;
+  BetterDirection better = BetterDirection::kHigher;
   std::string note;  // percentiles, CPU time and other details; not judged
   std::vector<std::pair<std::string, double>> metrics = {};  // numbers from the note, for tools
-  std::string proof = {};  // the text of the Proof; empty if the row was skipped
+  std::string proof = {};  // the text of the WorkloadEvidence; empty if the row was skipped
 
-  [[nodiscard]] bool ok() const { return better == Better::kHigher ? value >= bar : value <= bar; }
+  [[nodiscard]] bool ok() const {
+    return better == BetterDirection::kHigher ? value >= bar : value <= bar;
+  }
 };
 
 struct NamedValue {
@@ -121,17 +123,17 @@ class Report {
   void fact(const std::string& name, const std::string& value);
   // Adds the row and prints it immediately, so that a long run shows progress. Fails the run if the
   // value is not finite.
-  void add(Row row, const Proof& proof);
+  void add(ReportRow row, const WorkloadEvidence& proof);
   // Reports several measurements of one workload, with one row per element of `values`. These rows
   // have no target, and their IDs are "<prefix>_<name of the value>".
   void add_values(const std::string& prefix, const std::string& what,
-                  const std::vector<NamedValue>& values, const Proof& proof);
+                  const std::vector<NamedValue>& values, const WorkloadEvidence& proof);
   // Adds a row that was not measured, with the reason.
   void skip(std::string id, std::string what, std::string why);
   void header() const;
   [[nodiscard]] std::string to_json() const;
   [[nodiscard]] bool write_json(const std::string& path) const;
-  [[nodiscard]] const std::vector<Row>& rows() const { return rows_; }
+  [[nodiscard]] const std::vector<ReportRow>& rows() const { return rows_; }
   // Prints how long the whole run took, and how long each row took with its set-up.
   void tell_times() const;
 
@@ -141,7 +143,7 @@ class Report {
   std::string times_;
   std::string name_;
   std::vector<std::pair<std::string, std::string>> facts_;
-  std::vector<Row> rows_;
+  std::vector<ReportRow> rows_;
 };
 
 // Adds the facts needed to interpret the results: processor, cores, memory and kernel.

@@ -25,9 +25,9 @@ void write_digits(uint64_t number, char* digits) {
   }
 }
 
-class Commands final : public Conversation {
+class RespLoadGenerator final : public LoadGenerator {
  public:
-  explicit Commands(const Workload& workload) : workload_(workload) {
+  explicit RespLoadGenerator(const Workload& workload) : workload_(workload) {
     for (uint32_t left = workload.pipeline; left > 0; --left) {
       request_ += command_of(workload.words);
     }
@@ -44,11 +44,11 @@ class Commands final : public Conversation {
     }
     return request_;
   }
-  Heard hear(size_t, std::string_view answer) override {
+  ResponseStatus hear(size_t, std::string_view answer) override {
     for (uint32_t left = workload_.pipeline; left > 0; --left) {
       const size_t size = resp_size(answer);
       if (size == 0) {
-        return Heard::kPart;
+        return ResponseStatus::kPart;
       }
       if (!answer.starts_with(workload_.response)) {
         fail(workload_.words[0] +
@@ -56,7 +56,7 @@ class Commands final : public Conversation {
       }
       answer.remove_prefix(size);
     }
-    return answer.empty() ? Heard::kWhole : Heard::kWrong;
+    return answer.empty() ? ResponseStatus::kWhole : ResponseStatus::kWrong;
   }
 
  private:
@@ -66,26 +66,26 @@ class Commands final : public Conversation {
   uint64_t number_ = 0;
 };
 
-struct Turn {
-  Ran ran;
+struct RoundResult {
+  LoopResult ran;
   double cpu_seconds = 0;
 };
 
-Turn take_turn(const Arguments& arguments, const Side& side) {
+RoundResult take_turn(const Arguments& arguments, const Contender& side) {
   const uint64_t operations = arguments.smallest ? side.clients : UINT64_MAX;
   const uint16_t port = side.store->leader();
   const double before = side.store->cpu_seconds();
-  Ran ran = run_closed_loop({port}, side.clients, {operations, arguments.quick ? 0.25 : 0.7},
-                            *side.conversation);
+  LoopResult ran = run_closed_loop({port}, side.clients, {operations, arguments.quick ? 0.25 : 0.7},
+                                   *side.conversation);
   return {std::move(ran), side.store->cpu_seconds() - before};
 }
 
-Measured median_of(std::vector<Turn> turns, const Side& side) {
+Measurement median_of(std::vector<RoundResult> turns, const Contender& side) {
   uint64_t requests = 0;
-  for (const Turn& turn : turns) {
+  for (const RoundResult& turn : turns) {
     requests += turn.ran.operations * side.pipeline;
   }
-  std::ranges::sort(turns, {}, [](const Turn& turn) { return turn.ran.per_second(); });
+  std::ranges::sort(turns, {}, [](const RoundResult& turn) { return turn.ran.per_second(); });
   const auto& [ran, cpu_seconds] = turns[turns.size() / 2];
   return {ran.per_second() * side.pipeline, millis_at(ran.took, 500'000),
           millis_at(ran.took, 990'000),
@@ -95,7 +95,7 @@ Measured median_of(std::vector<Turn> turns, const Side& side) {
 
 // Returns a check that sends the command `words` with the same sequence of numbers that the
 // workload used, and expects `response` each time.
-Check read_back(uint16_t port, Words words, std::string response, uint64_t numbers) {
+VerifyStored read_back(uint16_t port, Words words, std::string response, uint64_t numbers) {
   return [=](uint64_t requests) {
     const uint64_t count = std::min({requests, numbers, kReadBackMax});
     uint64_t number = 0;
@@ -105,15 +105,16 @@ Check read_back(uint16_t port, Words words, std::string response, uint64_t numbe
       number = number_after(number, numbers);
       return numbered;
     };
-    return Proof("values read back", RedisClient(port).ask_many(count, command, response), count);
+    return WorkloadEvidence("values read back",
+                            RedisClient(port).ask_many(count, command, response), count);
   };
 }
 
 }  // namespace
 
-std::vector<Measured> by_turns(const Arguments& arguments, std::vector<Side> sides) {
+std::vector<Measurement> by_turns(const Arguments& arguments, std::vector<Contender> sides) {
   const uint64_t rounds = arguments.quick ? 1 : 3;
-  std::vector<std::vector<Turn>> turns(sides.size());
+  std::vector<std::vector<RoundResult>> turns(sides.size());
   for (uint64_t round = 0; round < rounds; ++round) {
     for (size_t at = 0; at < sides.size(); ++at) {
       // Wait until all servers are idle, so that the background work of one (a snapshot, or freeing
@@ -124,16 +125,16 @@ std::vector<Measured> by_turns(const Arguments& arguments, std::vector<Side> sid
       turns[at].push_back(take_turn(arguments, sides[at]));
     }
   }
-  std::vector<Measured> measured;
+  std::vector<Measurement> measured;
   for (size_t at = 0; at < sides.size(); ++at) {
     measured.push_back(median_of(std::move(turns[at]), sides[at]));
   }
   return measured;
 }
 
-void add_ratio(Report& report, Row row, const std::vector<Measured>& measured) {
-  const Measured& ours = measured.front();
-  const Measured& theirs = measured.back();
+void add_ratio(Report& report, ReportRow row, const std::vector<Measurement>& measured) {
+  const Measurement& ours = measured.front();
+  const Measurement& theirs = measured.back();
   char note[160];
   if (measured.size() == 1) {
     std::snprintf(note, sizeof(note), "the server to compare with is not in PATH; Quorate: %.0f/s",
@@ -163,15 +164,15 @@ std::string digits_of(uint64_t number) {
   return digits;
 }
 
-Side side_of(const Store& store, const Workload& workload) {
+Contender side_of(const StoreUnderTest& store, const Workload& workload) {
   RedisClient(store.leader()).ask({"FLUSHALL"});
-  return {&store, std::make_unique<Commands>(workload), workload.prepare(store.leader()),
+  return {&store, std::make_unique<RespLoadGenerator>(workload), workload.prepare(store.leader()),
           workload.clients, workload.pipeline};
 }
 
-std::vector<Measured> beside_redis(const Arguments& arguments, const Store& ours,
-                                   const Store* redis, const Workload& workload) {
-  std::vector<Side> sides;
+std::vector<Measurement> beside_redis(const Arguments& arguments, const StoreUnderTest& ours,
+                                      const StoreUnderTest* redis, const Workload& workload) {
+  std::vector<Contender> sides;
   sides.push_back(side_of(ours, workload));
   if (redis != nullptr) {
     sides.push_back(side_of(*redis, workload));

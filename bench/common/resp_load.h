@@ -19,30 +19,31 @@ namespace quorate::bench {
 
 // Verifies that the server has stored the data written by `requests` requests, and aborts the
 // benchmark otherwise.
-using Check = std::function<Proof(uint64_t requests)>;
+using VerifyStored = std::function<WorkloadEvidence(uint64_t requests)>;
 
 // One side of a comparison: a server, the workload for it, and the check of its data.
-struct Side {
-  const Store* store = nullptr;
-  std::unique_ptr<Conversation> conversation;
-  Check check;
+struct Contender {
+  const StoreUnderTest* store = nullptr;
+  std::unique_ptr<LoadGenerator> conversation;
+  VerifyStored check;
   uint32_t clients = 50;
-  uint32_t pipeline = 1;  // number of pipelined requests that one Conversation::next() returns
+  uint32_t pipeline = 1;  // number of pipelined requests that one LoadGenerator::next() returns
 };
 
-struct Measured {
+struct Measurement {
   double per_second;
   double p50_ms;
   double p99_ms;
   double cpu_us;  // CPU time per request, over all processes of the server
-  Proof proof;
+  WorkloadEvidence proof;
 };
 
 // Benchmarks the servers in `sides`, which take turns. Returns one result for each server.
-[[nodiscard]] std::vector<Measured> by_turns(const Arguments& arguments, std::vector<Side> sides);
+[[nodiscard]] std::vector<Measurement> by_turns(const Arguments& arguments,
+                                                std::vector<Contender> sides);
 // Reports Quorate's throughput (measured[0]) divided by the other server's (measured[1]). If the
 // other server is not installed, `measured` has one element and the row is marked as skipped.
-void add_ratio(Report& report, Row row, const std::vector<Measured>& measured);
+void add_ratio(Report& report, ReportRow row, const std::vector<Measurement>& measured);
 
 // ---- workloads of a single Redis command --------------------------------------------------------
 
@@ -57,7 +58,7 @@ struct Workload {
   std::string response;  // every response must begin with this
   // Stores the workload's initial data in the server at `port`, and returns the function that
   // verifies the data after the load.
-  std::function<Check(uint16_t port)> prepare;
+  std::function<VerifyStored(uint16_t port)> prepare;
   // How many distinct numbers replace the placeholder kNumber in `words`; this must be a power of
   // ten. Each number is used once, in scrambled order, before any is repeated.
   uint64_t numbers = 1;
@@ -66,11 +67,13 @@ struct Workload {
 };
 
 // Prepares a server for a comparison: runs FLUSHALL and stores the workload's initial data.
-[[nodiscard]] Side side_of(const Store& store, const Workload& workload);
+[[nodiscard]] Contender side_of(const StoreUnderTest& store, const Workload& workload);
 // Runs the workload against `ours` and, unless it is null, against `redis`. Returns the results in
 // that order.
-[[nodiscard]] std::vector<Measured> beside_redis(const Arguments& arguments, const Store& ours,
-                                                 const Store* redis, const Workload& workload);
+[[nodiscard]] std::vector<Measurement> beside_redis(const Arguments& arguments,
+                                                    const StoreUnderTest& ours,
+                                                    const StoreUnderTest* redis,
+                                                    const Workload& workload);
 // Returns a workload of SETs with 100-byte values over 100,000 keys.
 [[nodiscard]] Workload set_workload();
 

@@ -56,13 +56,13 @@ class CoreBench {
   }
   [[nodiscard]] LoadResult load64(uint32_t members, uint32_t groups);
   // Three nodes as child processes, and a gateway in this process that forwards all requests.
-  struct Outside;
-  struct Spread {
+  struct ExternalWriteResult;
+  struct FewAndManyGroups {
     LoadResult few;   // the result with 4,096 clients
     LoadResult many;  // the result with 16,384 clients
   };
-  [[nodiscard]] Spread spread_over(uint32_t groups);
-  void add(Row row, const Proof& proof) { report_.add(std::move(row), proof); }
+  [[nodiscard]] FewAndManyGroups spread_over(uint32_t groups);
+  void add(ReportRow row, const WorkloadEvidence& proof) { report_.add(std::move(row), proof); }
   [[nodiscard]] uint32_t crowd() const { return arguments_.sized(4'096U, 4'096, 16); }
 
   Report& report_;
@@ -79,7 +79,7 @@ class CoreBench {
 
 namespace {
 
-void propose(Host& host, GroupId group, const kv::Command& verb, Duration timeout,
+void propose(InProcessHost& host, GroupId group, const kv::Command& verb, Duration timeout,
              state::Done done) {
   std::string body;
   kv::encode(verb, body);
@@ -88,8 +88,8 @@ void propose(Host& host, GroupId group, const kv::Command& verb, Duration timeou
 
 }  // namespace
 
-struct CoreBench::Outside {
-  explicit Outside(HostOptions options, uint32_t members = 3) {
+struct CoreBench::ExternalWriteResult {
+  explicit ExternalWriteResult(HostOptions options, uint32_t members = 3) {
     options.members = members;
     const uint32_t leader = options.prefer;
     for (uint32_t n = 1; n <= members; ++n) {
@@ -102,7 +102,7 @@ struct CoreBench::Outside {
     options.members = 0;
     options.known = members;
     options.places = false;
-    host = std::make_unique<Host>(options);
+    host = std::make_unique<InProcessHost>(options);
   }
 
   // Makes one durable put. Returns the id of the node that responded, or an empty id on failure.
@@ -111,7 +111,7 @@ struct CoreBench::Outside {
     NodeId answered;
     const std::string key = "single" + std::to_string(stored.size());
     propose(*host, GroupId(1), kv::Put{.key = key, .value = value}, limit,
-            [&](const Status& status, std::string_view answer, const state::Origin& origin) {
+            [&](const Status& status, std::string_view answer, const state::AnswerOrigin& origin) {
               if (status.ok()) {
                 require_done(status, answer);
               }
@@ -154,14 +154,14 @@ struct CoreBench::Outside {
     stored.push_back({group, names.back()});
     ++open;
     propose(*host, group, std::move(many), Duration::seconds(60),
-            [&open](const Status& status, std::string_view answer, const state::Origin&) {
+            [&open](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
               require_done(status, answer);
               --open;
             });
   }
 
   std::vector<std::unique_ptr<Child>> nodes;
-  std::unique_ptr<Host> host;
+  std::unique_ptr<InProcessHost> host;
   std::string value = std::string(100, 'v');
   std::vector<StoredKey> stored;  // keys to read back: all from write(), and one of each batch
 };
@@ -171,7 +171,7 @@ namespace {
 // Sends one put at a time through a node that has no replicas (gateway), and records the latencies.
 class SteadyWriter {
  public:
-  explicit SteadyWriter(Host& host) : host_(host) {}
+  explicit SteadyWriter(InProcessHost& host) : host_(host) {}
 
   void go_on() {
     if (open_) {
@@ -180,13 +180,14 @@ class SteadyWriter {
     const GroupId group(1 + writes_ % host_.node->groups());
     open_ = true;
     const Instant begun = host_.clock.now();
-    propose(host_, group, kv::Put{.key = "steady", .value = "v"}, Duration::seconds(10),
-            [this, begun](const Status& status, std::string_view answer, const state::Origin&) {
-              require_done(status, answer);
-              open_ = false;
-              ++writes_;
-              latency_.record(host_.clock.now() - begun);
-            });
+    propose(
+        host_, group, kv::Put{.key = "steady", .value = "v"}, Duration::seconds(10),
+        [this, begun](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
+          require_done(status, answer);
+          open_ = false;
+          ++writes_;
+          latency_.record(host_.clock.now() - begun);
+        });
   }
   [[nodiscard]] bool is_open() const { return open_; }
   [[nodiscard]] std::string note() const {
@@ -198,21 +199,22 @@ class SteadyWriter {
   }
 
  private:
-  Host& host_;
+  InProcessHost& host_;
   bool open_ = false;
   uint64_t writes_ = 0;
   Histogram latency_;
 };
 
-// Writes a key and reads it from another node. Every reported result needs a Proof that the cluster
-// worked. An idle cluster has no workload data to read back, so this write serves as the proof.
-Proof write_and_read(const QuorateStore& store) {
+// Writes a key and reads it from another node. Every reported result needs a WorkloadEvidence that
+// the cluster worked. An idle cluster has no workload data to read back, so this write serves as
+// the proof.
+WorkloadEvidence write_and_read(const QuorateStore& store) {
   RedisClient(store.leader()).ask({"SET", "idle", "1"});
   return {"keys read back",
           RedisClient(store.other_than(store.leader())).ask_number({"EXISTS", "idle"}), 1};
 }
 
-void announce(Host& joining, const HostOptions& options) {
+void announce(InProcessHost& joining, const HostOptions& options) {
   meta::AddNode knock;
   knock.node.id = joining.node->id();
   knock.node.addresses.raft = address_of(options, options.id);
@@ -221,7 +223,7 @@ void announce(Host& joining, const HostOptions& options) {
 
 // Returns true if the node has caught up in every data group: the node is a voter, knows the
 // group's leader, and has applied all entries up to its commit index.
-bool holds_everything(Host& host) {
+bool holds_everything(InProcessHost& host) {
   for (uint32_t g = 1; g <= host.node->groups(); ++g) {
     const node::Group* const group = host.node->group(GroupId(g));
     if (group == nullptr) {
@@ -240,8 +242,8 @@ bool holds_everything(Host& host) {
 
 // Measures the time from killing the leader until the first later write is acknowledged.
 void CoreBench::failover() {
-  Outside cluster(fresh(1));
-  Host& host = *cluster.host;
+  ExternalWriteResult cluster(fresh(1));
+  InProcessHost& host = *cluster.host;
   std::vector<double> micros;
   const int kills = arguments_.sized(50, 3, 1);
   for (int i = 0; i < kills; ++i) {
@@ -257,11 +259,12 @@ void CoreBench::failover() {
   }
   const Latency latency = latency_of(micros);
   const std::string note = std::to_string(kills) + " kills, election 150-300 ms";
-  const Proof proof = find_keys(host, cluster.stored, cluster.value);
+  const WorkloadEvidence proof = find_keys(host, cluster.stored, cluster.value);
   add({"failover_p50", "leader killed (-9), until the client's first committed write, p50",
-       latency.p50_us / 1000, "ms", 450, Better::kLower, note},
+       latency.p50_us / 1000, "ms", 450, BetterDirection::kLower, note},
       proof);
-  add({"failover_p99", "failover, p99", latency.p99_us / 1000, "ms", 1000, Better::kLower, note},
+  add({"failover_p99", "failover, p99", latency.p99_us / 1000, "ms", 1000, BetterDirection::kLower,
+       note},
       proof);
 }
 
@@ -274,9 +277,9 @@ void CoreBench::idle() {
                            {"--cluster-groups", std::to_string(groups)});
   {
     const QuorateStore small(arguments_, directory_ + "/idle", 3);
-    const Proof proof = write_and_read(small);
+    const WorkloadEvidence proof = write_and_read(small);
     add({"idle_mb", "resident memory of an idle node, 3 nodes, 12 groups", small.resident_mb(),
-         "MB", 30, Better::kLower, ""},
+         "MB", 30, BetterDirection::kLower, ""},
         proof);
   }
   (void)large.leader();  // waits until the cluster has started and balanced its leaders
@@ -287,18 +290,18 @@ void CoreBench::idle() {
   const std::chrono::duration<double> measured = std::chrono::steady_clock::now() - begun;
   const double used = (large.cpu_seconds() - before) / 3 / measured.count();
   const std::string note = std::to_string(groups) + " groups";
-  const Proof proof = write_and_read(large);
+  const WorkloadEvidence proof = write_and_read(large);
   add({"idle_groups_cpu", "idle groups on 3 nodes, share of one core per node", used * 100, "%", 2,
-       Better::kLower, note},
+       BetterDirection::kLower, note},
       proof);
   add({"idle_groups_mb", "idle groups, highest RSS of any node", large.resident_mb(), "MB", 100,
-       Better::kLower, note},
+       BetterDirection::kLower, note},
       proof);
 }
 
 void CoreBench::restart() {
   const uint32_t keys = arguments_.sized(1'000'000, 100'000, 6'000);
-  Outside cluster(fresh(12));
+  ExternalWriteResult cluster(fresh(12));
   (void)cluster.write_until_done();
   cluster.fill(keys);
   for (auto& child : cluster.nodes) {
@@ -308,10 +311,10 @@ void CoreBench::restart() {
   for (auto& child : cluster.nodes) {
     child->start();
   }
-  const Proof proof = find_keys(*cluster.host, cluster.stored, cluster.value);
+  const WorkloadEvidence proof = find_keys(*cluster.host, cluster.stored, cluster.value);
   const double seconds = static_cast<double>((cluster.host->clock.now() - begun).micros()) / 1e6;
   add({"restart_s", "restart of all 3 killed nodes, until every group serves a linearizable read",
-       seconds, "s", 2, Better::kLower, std::to_string(keys) + " keys of 100 B"},
+       seconds, "s", 2, BetterDirection::kLower, std::to_string(keys) + " keys of 100 B"},
       proof);
 }
 
@@ -322,14 +325,14 @@ void CoreBench::catch_up() {
   const uint32_t megabytes = arguments_.sized(1024, 96, 1);
   HostOptions options = fresh(arguments_.sized(12, 12, 2));
   options.places = true;
-  Outside cluster(options, 2);
+  ExternalWriteResult cluster(options, 2);
   cluster.value.assign(1000, 'v');
   (void)cluster.write_until_done();
   cluster.fill(megabytes * 1000);
   options.id = 3;
   options.members = 0;
   options.known = 2;
-  Host joining(options);
+  InProcessHost joining(options);
   const Instant begun = joining.clock.now();
   announce(joining, options);
   // The client's node (the gateway) forwards requests to the leaders, so it must know the new node.
@@ -361,7 +364,7 @@ void CoreBench::catch_up() {
   add({"catchup_s",
        "time for a third node to join and replicate " + std::to_string(megabytes) +
            " MB as a voter of every group (target: 15 s per 1,024 MB)",
-       seconds, "s", bar, Better::kLower, note},
+       seconds, "s", bar, BetterDirection::kLower, note},
       find_keys(joining, cluster.stored, cluster.value, {state::Consistency::kEventual, {}}));
 }
 
@@ -391,7 +394,7 @@ void CoreBench::put1() {
                 "; fdatasync p50 %.0f p99 %.0f us; baseline quorum write %.0f us = %.2f syncs",
                 base, sync.p99_us, bare.p50_us, base > 0 ? bare.p50_us / base : 0);
   add({"put1_p50_x", "one client, durable put, 3 nodes, p50 as a multiple of fdatasync p50",
-       p50 / base, "x", 2.4, Better::kLower, result.note() + text},
+       p50 / base, "x", 2.4, BetterDirection::kLower, result.note() + text},
       *result.proof);
 }
 
@@ -415,7 +418,7 @@ void CoreBench::put64() {
                 "; baseline (sequential quorum writes of 64 commands): %.0f op/s",
                 mean > 0 ? 64e6 / mean : 0);
   add({"put64", "64 clients in the leader's process, 256 B, 3 nodes", result.per_second(), "op/s",
-       120'000, Better::kHigher, result.note() + text},
+       120'000, BetterDirection::kHigher, result.note() + text},
       *result.proof);
 }
 
@@ -438,7 +441,7 @@ void CoreBench::bulk(uint32_t members) {
   add({members == 1 ? "bulk1" : "bulk3",
        members == 1 ? "put_many of 500, 16 B values, 1 node"
                     : "put_many of 500, 16 B values, 3 nodes",
-       result.per_second(), "op/s", members == 1 ? 1.5e6 : 3e5, Better::kHigher,
+       result.per_second(), "op/s", members == 1 ? 1.5e6 : 3e5, BetterDirection::kHigher,
        result.note() + text + pipelined.note()},
       *result.proof);
 }
@@ -447,14 +450,14 @@ void CoreBench::lease_reads() {
   HostOptions host_options = fresh(12);
   host_options.waits_for_spares = false;  // only reads are measured, so the disk does not matter
   Cluster cluster(host_options, 3);
-  Host& host = cluster.host();
+  InProcessHost& host = cluster.host();
   std::vector<std::string> keys;
   size_t stored = 0;
   kv::Api api(*host.node);
   while (keys.size() < arguments_.sized(10'000U, 10'000, 100)) {
     keys.push_back("key" + std::to_string(100'000'000 + keys.size()));
     api.write(kv::Put{.key = keys.back(), .value = std::string(256, 'v')}, {},
-              [&stored](const Result<kv::Written>& written, const state::Origin&) {
+              [&stored](const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
                 require(written.ok(), written.status().to_string());
                 ++stored;
               });
@@ -488,7 +491,8 @@ void CoreBench::lease_reads() {
   std::snprintf(text, sizeof(text), "%.2f %% of the reads found no valid lease",
                 100.0 * static_cast<double>(refused) / static_cast<double>(reads));
   add({"lease_reads", "linearizable lease reads in the leader's process, including slot lookup",
-       static_cast<double>(reads - refused) / seconds, "op/s", 3'000'000, Better::kHigher, text},
+       static_cast<double>(reads - refused) / seconds, "op/s", 3'000'000, BetterDirection::kHigher,
+       text},
       {"reads that found their key", found, reads - refused});
 }
 
@@ -498,14 +502,14 @@ void CoreBench::scale() {
   const LoadResult five = load64(5, 12);
   const LoadResult seven = load64(7, 12);
   add({"scale5", "put64 throughput, 5 nodes / 3 nodes", five.per_second() / three, "x", 0.55,
-       Better::kHigher, five.note()},
+       BetterDirection::kHigher, five.note()},
       *five.proof);
   add({"scale7", "put64 throughput, 7 nodes / 3 nodes", seven.per_second() / three, "x", 0.4,
-       Better::kHigher, seven.note()},
+       BetterDirection::kHigher, seven.note()},
       *seven.proof);
 }
 
-CoreBench::Spread CoreBench::spread_over(uint32_t groups) {
+CoreBench::FewAndManyGroups CoreBench::spread_over(uint32_t groups) {
   HostOptions host = fresh(groups);
   host.waits_for_spares = !arguments_.quick;
   Cluster cluster(host, 3);
@@ -513,7 +517,7 @@ CoreBench::Spread CoreBench::spread_over(uint32_t groups) {
   options.clients = crowd();
   options.value_bytes = 128;
   options.by_slot = false;
-  Spread spread;
+  FewAndManyGroups spread;
   spread.few = run_load(cluster, options, span(6000, 1500));
   options.clients *= 4;
   spread.many = run_load(cluster, options, span(6000, 1000));
@@ -521,15 +525,16 @@ CoreBench::Spread CoreBench::spread_over(uint32_t groups) {
 }
 
 void CoreBench::many_groups() {
-  const Spread base = spread_over(arguments_.sized(48, 48, 4));
-  const Spread wide = spread_over(crowd());
+  const FewAndManyGroups base = spread_over(arguments_.sized(48, 48, 4));
+  const FewAndManyGroups wide = spread_over(crowd());
   const auto report = [this](const char* id, const char* what, const LoadResult& of_48,
                              const LoadResult& of_4096) {
     const double few = of_48.per_second();
     const double many = of_4096.per_second();
     char text[120];
     std::snprintf(text, sizeof(text), "48 groups: %.0f op/s, 4096 groups: %.0f op/s; ", few, many);
-    add({id, what, few / many, "x", 2, Better::kLower, text + of_4096.note()}, *of_4096.proof);
+    add({id, what, few / many, "x", 2, BetterDirection::kLower, text + of_4096.note()},
+        *of_4096.proof);
   };
   report("groups4096_x",
          "4096 clients, 128 B: throughput with 48 groups divided by that with 4096 groups",
@@ -541,7 +546,7 @@ void CoreBench::many_groups() {
 namespace {
 
 // One measurement function, and the ids of the report rows that it produces.
-struct Part {
+struct BenchSection {
   std::vector<std::string_view> ids;
   void (CoreBench::*run)();
 
@@ -550,8 +555,8 @@ struct Part {
   }
 };
 
-const std::vector<Part>& parts() {
-  static const std::vector<Part> all = {
+const std::vector<BenchSection>& parts() {
+  static const std::vector<BenchSection> all = {
       {{"put1_p50_x"}, &CoreBench::put1},
       {{"put64"}, &CoreBench::put64},
       {{"bulk3"}, &CoreBench::bulk3},
@@ -570,7 +575,7 @@ const std::vector<Part>& parts() {
 // If --only matches no row, lists the rows and returns false.
 bool check_only(const Arguments& arguments) {
   std::string known;
-  for (const Part& part : parts()) {
+  for (const BenchSection& part : parts()) {
     if (part.is_wanted(arguments)) {
       return true;
     }
@@ -599,7 +604,7 @@ int run_core(const Arguments& arguments) {
                      report.fact("fdatasync_p99_us", std::to_string(sync.p99_us));
                      report.header();
                      CoreBench bench(report, arguments, directory);
-                     for (const Part& part : parts()) {
+                     for (const BenchSection& part : parts()) {
                        if (part.is_wanted(arguments)) {
                          (bench.*part.run)();
                        }

@@ -39,27 +39,27 @@ void require_ok(const Status& status) {
 
 // Simulates concurrent callers on the node's event loop. Each caller sends its next request when
 // the previous request has completed.
-class Caller {
+class ConcurrentCallers {
  public:
   using Answered = std::function<void(const Status& status, uint64_t keys)>;
   using Ask = std::function<void(kv::Api& api, std::string_view key, const Answered& answered)>;
 
-  struct Plan {
+  struct LoadSpec {
     size_t requests;
     size_t keys;  // requests use the keys in turn
     size_t callers = 1;
   };
-  struct Asked {
+  struct CallMeasurement {
     Histogram took;     // latencies in nanoseconds
     uint64_t keys = 0;  // keys found, according to the responses
 
     [[nodiscard]] double micros_at(uint32_t ppm) const { return 1e3 * millis_at(took, ppm); }
-    [[nodiscard]] Proof proof() const { return {"keys found", keys, took.count()}; }
+    [[nodiscard]] WorkloadEvidence proof() const { return {"keys found", keys, took.count()}; }
   };
 
-  explicit Caller(Host& host) : host_(host), api_(*host.node) {}
+  explicit ConcurrentCallers(InProcessHost& host) : host_(host), api_(*host.node) {}
 
-  Asked run(const Plan& plan, const Ask& ask) {
+  CallMeasurement run(const LoadSpec& plan, const Ask& ask) {
     plan_ = plan;
     asked_ = {};
     sent_ = 0;
@@ -91,17 +91,17 @@ class Caller {
     });
   }
 
-  Host& host_;
+  InProcessHost& host_;
   kv::Api api_;
-  Plan plan_ = {};
+  LoadSpec plan_ = {};
   const Ask* ask_ = nullptr;
   size_t sent_ = 0;
-  Asked asked_;
+  CallMeasurement asked_;
 };
 
 template <class T>
-auto answer_to(const Caller::Answered& answered) {
-  return [answered](const Result<T>& answer, const state::Origin&) {
+auto answer_to(const ConcurrentCallers::Answered& answered) {
+  return [answered](const Result<T>& answer, const state::AnswerOrigin&) {
     if constexpr (requires { answer->count; }) {
       answered(answer.status(), answer.ok() ? answer->count : 0);
     } else if constexpr (requires { answer->allowed; }) {
@@ -114,32 +114,35 @@ auto answer_to(const Caller::Answered& answered) {
 
 const std::string kEmbeddedValue(100, 'v');
 
-void ask_put(kv::Api& api, std::string_view key, const Caller::Answered& answered) {
-  api.write(kv::Put{.key = key, .value = kEmbeddedValue}, {}, answer_to<kv::Written>(answered));
+void ask_put(kv::Api& api, std::string_view key, const ConcurrentCallers::Answered& answered) {
+  api.write(kv::Put{.key = key, .value = kEmbeddedValue}, {}, answer_to<kv::PutResult>(answered));
 }
 
-void ask_put_with_ttl(kv::Api& api, std::string_view key, const Caller::Answered& answered) {
+void ask_put_with_ttl(kv::Api& api, std::string_view key,
+                      const ConcurrentCallers::Answered& answered) {
   api.write(
-      kv::Put{.key = key, .value = kEmbeddedValue, .lifetime = kv::Lifetime::lasting(kSessionTtl)},
-      {}, answer_to<kv::Written>(answered));
+      kv::Put{
+          .key = key, .value = kEmbeddedValue, .lifetime = kv::Expiration::lasting(kSessionTtl)},
+      {}, answer_to<kv::PutResult>(answered));
 }
 
-void ask_get(kv::Api& api, std::string_view key, const Caller::Answered& answered) {
-  api.get({.key = key}, {}, answer_to<kv::Found>(answered));
+void ask_get(kv::Api& api, std::string_view key, const ConcurrentCallers::Answered& answered) {
+  api.get({.key = key}, {}, answer_to<kv::GetResult>(answered));
 }
 
-void ask_touch(kv::Api& api, std::string_view key, const Caller::Answered& answered) {
-  api.write(kv::Touch{.key = key, .lifetime = kv::Lifetime::lasting(kSessionTtl)}, {},
-            answer_to<kv::Touched>(answered));
+void ask_touch(kv::Api& api, std::string_view key, const ConcurrentCallers::Answered& answered) {
+  api.write(kv::Touch{.key = key, .lifetime = kv::Expiration::lasting(kSessionTtl)}, {},
+            answer_to<kv::TouchResult>(answered));
 }
 
-void ask_delete(kv::Api& api, std::string_view key, const Caller::Answered& answered) {
-  api.write(kv::Delete{.key = key}, {}, answer_to<kv::Removed>(answered));
+void ask_delete(kv::Api& api, std::string_view key, const ConcurrentCallers::Answered& answered) {
+  api.write(kv::Delete{.key = key}, {}, answer_to<kv::DeleteResult>(answered));
 }
 
-void ask_rate_limit(kv::Api& api, std::string_view key, const Caller::Answered& answered) {
+void ask_rate_limit(kv::Api& api, std::string_view key,
+                    const ConcurrentCallers::Answered& answered) {
   api.write(kv::RateLimit{.name = key, .burst = 10, .tokens = 10, .period = Duration::seconds(60)},
-            {}, answer_to<kv::Rated>(answered));
+            {}, answer_to<kv::RateLimitResult>(answered));
 }
 
 // Starts one cluster, and measures it.
@@ -155,9 +158,11 @@ class EmbeddedBench {
 
   void measure_latencies() {
     const size_t requests = arguments_.sized(5'000, 1'000, 10);
-    const auto run = [&](const Caller::Ask& ask) { return caller_.run({requests, requests}, ask); };
-    Caller::Asked put = run(ask_put);
-    const Caller::Asked get = run(ask_get);
+    const auto run = [&](const ConcurrentCallers::Ask& ask) {
+      return caller_.run({requests, requests}, ask);
+    };
+    ConcurrentCallers::CallMeasurement put = run(ask_put);
+    const ConcurrentCallers::CallMeasurement get = run(ask_get);
     put.keys = get.keys;
     add_latency("put", put);
     add_latency("get", get);
@@ -190,12 +195,12 @@ class EmbeddedBench {
     Prng prng(1);
     const double cpu = cluster_.cpu_seconds();
     const Time::time_point begin = Time::now();
-    const Caller::Asked asked =
-        caller_.run({requests, sessions, kCallers},
-                    [&prng](kv::Api& api, std::string_view key, const Caller::Answered& answered) {
-                      const auto ask = prng.bernoulli(30, 100) ? ask_put_with_ttl : ask_get;
-                      ask(api, key, answered);
-                    });
+    const ConcurrentCallers::CallMeasurement asked = caller_.run(
+        {requests, sessions, kCallers},
+        [&prng](kv::Api& api, std::string_view key, const ConcurrentCallers::Answered& answered) {
+          const auto ask = prng.bernoulli(30, 100) ? ask_put_with_ttl : ask_get;
+          ask(api, key, answered);
+        });
     const auto count = static_cast<double>(requests);
     report_.add_values(id_ + "_sessions", "10,000 sessions, 128 callers, 30 % writes",
                        {{"rate", count / seconds_between(begin, Time::now()), "/s"},
@@ -204,7 +209,7 @@ class EmbeddedBench {
                        asked.proof());
   }
 
-  void add_latency(const std::string& name, const Caller::Asked& asked) {
+  void add_latency(const std::string& name, const ConcurrentCallers::CallMeasurement& asked) {
     report_.add_values(
         id_ + "_" + name, "one caller",
         {{"p50", asked.micros_at(500'000), "us"}, {"p99", asked.micros_at(990'000), "us"}},
@@ -225,7 +230,7 @@ class EmbeddedBench {
   const Arguments& arguments_;
   const std::string id_;
   Cluster cluster_;
-  Caller caller_;
+  ConcurrentCallers caller_;
 };
 
 // Measures two baselines that do not involve Quorate: an insert into a hash table, and a synced
@@ -333,7 +338,9 @@ class FollowerReads {
     std::ranges::sort(took_);
     return took_[runs_ / 2];
   }
-  [[nodiscard]] Proof proof() const { return {"keys found", answered_, runs_ * kReadsOfRun}; }
+  [[nodiscard]] WorkloadEvidence proof() const {
+    return {"keys found", answered_, runs_ * kReadsOfRun};
+  }
   [[nodiscard]] std::string note() const {
     char text[120];
     std::snprintf(text, sizeof(text), "%zu keys, 3 nodes; %.2f%% served locally without waiting",
@@ -362,7 +369,7 @@ class FollowerReads {
     for (size_t begin = 0; begin < keys_.size(); begin += kKeysAtOnce) {
       for (size_t at = begin; at < begin + kKeysAtOnce; ++at) {
         api_.write(kv::Put{.key = keys_[at], .value = value}, {},
-                   [this](const Result<kv::Written>& written, const state::Origin&) {
+                   [this](const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
                      require_ok(written.status());
                      ++stored_;
                    });
@@ -375,7 +382,7 @@ class FollowerReads {
     size_t found = 0;
     for (const std::string& key : keys_) {
       api_.get({.key = key}, {.mode = {state::Consistency::kEventual, {}}},
-               [&found](const Result<kv::Found>& result, const state::Origin&) {
+               [&found](const Result<kv::GetResult>& result, const state::AnswerOrigin&) {
                  if (result.ok()) {
                    ++found;
                  }
@@ -391,7 +398,7 @@ class FollowerReads {
     const Time::time_point begin = Time::now();
     for (size_t read = first; read < first + kReadsOfRun; ++read) {
       api_.get({.key = keys_[read % keys_.size()]}, options,
-               [this](const Result<kv::Found>& found, const state::Origin& origin) {
+               [this](const Result<kv::GetResult>& found, const state::AnswerOrigin& origin) {
                  require_ok(found.status());
                  ++answered_;
                  if (in_run_ && origin.node == NodeId(1)) {
@@ -411,7 +418,7 @@ class FollowerReads {
   const size_t runs_;
   Child leader_;
   Child other_;
-  Host host_;
+  InProcessHost host_;
   kv::Api api_;
   std::vector<std::string> keys_;
   std::vector<double> took_;
@@ -435,7 +442,7 @@ void run_kv_reads(Report& report, const Arguments& arguments, const std::string&
   reads.prepare();
   const auto add = [&](const char* id, const char* what, state::ReadMode mode) {
     const double micros = reads.median_micros(mode);
-    report.add({id, what, micros, "us", 1, Better::kLower, reads.note()}, reads.proof());
+    report.add({id, what, micros, "us", 1, BetterDirection::kLower, reads.note()}, reads.proof());
   };
   if (eventual) {
     add("kv_eventual_read", "eventual read on a follower's thread, p50",

@@ -48,7 +48,7 @@ struct SessionResult {
 
 // An open-loop load: requests are due at fixed intervals. Returns one result for each rate tried.
 [[nodiscard]] std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load);
-[[nodiscard]] Proof find_sessions(uint16_t port, const SessionLoad& load);
+[[nodiscard]] WorkloadEvidence find_sessions(uint16_t port, const SessionLoad& load);
 
 namespace {
 
@@ -220,7 +220,7 @@ std::vector<SessionResult> run_sessions(uint16_t port, const SessionLoad& load) 
   return results;
 }
 
-Proof find_sessions(uint16_t port, const SessionLoad& load) {
+WorkloadEvidence find_sessions(uint16_t port, const SessionLoad& load) {
   const auto get = [](uint64_t number) { return Words{"GET", session_key(number)}; };
   return {"sessions read back", RedisClient(port).ask_many(load.sessions, get, "$100"),
           load.sessions};
@@ -266,7 +266,7 @@ class KvBench {
     if (arguments_.wants(id)) {
       Workload workload = set_workload();
       workload.pipeline = pipeline;
-      add_ratio(report_, {id, what, 0, "", 1, Better::kHigher, ""},
+      add_ratio(report_, {id, what, 0, "", 1, BetterDirection::kHigher, ""},
                 beside_redis(arguments_, *one_, redis_.get(), workload));
     }
   }
@@ -281,13 +281,13 @@ class KvBench {
     }
     Workload workload = set_workload();
     workload.clients = 1;
-    const std::vector<Measured> both = beside_redis(arguments_, *three_, redis_.get(), workload);
+    const std::vector<Measurement> both = beside_redis(arguments_, *three_, redis_.get(), workload);
     char note[120];
     std::snprintf(note, sizeof(note), "p50 %.3f ms (Redis %.3f), p99 %.3f ms (Redis %.3f)",
                   both[0].p50_ms, both[1].p50_ms, both[0].p99_ms, both[1].p99_ms);
-    report_.add(
-        {"set1_p50_3", kWhat, both[0].p50_ms / both[1].p50_ms, "x", 2, Better::kLower, note},
-        both[0].proof);
+    report_.add({"set1_p50_3", kWhat, both[0].p50_ms / both[1].p50_ms, "x", 2,
+                 BetterDirection::kLower, note},
+                both[0].proof);
   }
 
   void put_many() {
@@ -301,14 +301,15 @@ class KvBench {
     for (uint32_t n = 0; n < kBatchKeys; ++n) {
       many.words.insert(many.words.end(), single.words.begin() + 1, single.words.end());
     }
-    const Measured one = beside_redis(arguments_, *one_, nullptr, single).front();
-    const Measured batch = beside_redis(arguments_, *one_, nullptr, many).front();
+    const Measurement one = beside_redis(arguments_, *one_, nullptr, single).front();
+    const Measurement batch = beside_redis(arguments_, *one_, nullptr, many).front();
     char note[120];
     std::snprintf(note, sizeof(note), "MSET %.0f keys/s, SET %.0f keys/s",
                   batch.per_second * kBatchKeys, one.per_second);
-    report_.add({"put_many_x", "keys/s of 500-key MSET relative to SET, one connection, 1 node",
-                 batch.per_second * kBatchKeys / one.per_second, "x", 20, Better::kHigher, note},
-                batch.proof);
+    report_.add(
+        {"put_many_x", "keys/s of 500-key MSET relative to SET, one connection, 1 node",
+         batch.per_second * kBatchKeys / one.per_second, "x", 20, BetterDirection::kHigher, note},
+        batch.proof);
   }
 
   // Compares write throughput with etcd. Clients connect to the leader of each system and use its
@@ -319,7 +320,7 @@ class KvBench {
     }
     Workload workload = set_workload();
     workload.clients = 64;
-    std::vector<Side> sides;
+    std::vector<Contender> sides;
     sides.push_back(side_of(*three_, workload));
     std::unique_ptr<EtcdStore> etcd;
     if (!find_program("etcd").empty()) {
@@ -329,7 +330,7 @@ class KvBench {
     add_ratio(
         report_,
         {"etcd_put64_x", "puts of 100 B from 64 clients, 3 nodes, against 3 etcd nodes (gRPC)", 0,
-         "", 3, Better::kHigher, ""},
+         "", 3, BetterDirection::kHigher, ""},
         by_turns(arguments_, std::move(sides)));
   }
 
@@ -355,7 +356,7 @@ class KvBench {
       load.rates = {3'000, 4'000, 5'000, 6'000, 8'000, 10'000, 12'000, 16'000};
     }
     const std::vector<SessionResult> results = run_sessions(three_->leader(), load);
-    const Proof proof = find_sessions(three_->leader(), load);
+    const WorkloadEvidence proof = find_sessions(three_->leader(), load);
     const SessionResult& stated = results.front();
     const Latency bare = measure_bare_round(directory_, arguments_.sized(5'000, 1'500, 5));
     char note[320];
@@ -366,7 +367,7 @@ class KvBench {
                   millis_at(stated.seconds, 500'000), millis_at(stated.seconds, 990'000),
                   millis_at(stated.reads, 999'000), bare.p99_us / 1e3, bare.p999_us / 1e3);
     report_.add({"sessions_p999_ms", "10,000 sessions with a connection each, 3 nodes, p99.9",
-                 millis_at(stated.seconds, 999'000), "ms", kBarMs, Better::kLower, note},
+                 millis_at(stated.seconds, 999'000), "ms", kBarMs, BetterDirection::kLower, note},
                 proof);
     if (!wants_rates) {
       return;
@@ -382,7 +383,7 @@ class KvBench {
       attempted += note;
     }
     report_.add({"sessions_per_s", "highest tested request rate with p99.9 of at most 5 ms", best,
-                 "/s", 3'000, Better::kHigher, attempted},
+                 "/s", 3'000, BetterDirection::kHigher, attempted},
                 proof);
   }
 

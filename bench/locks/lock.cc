@@ -54,7 +54,7 @@ class LockBench {
   }
 
  private:
-  struct Title {
+  struct RowTitle {
     const char* id;
     const char* what;
     double bar;
@@ -95,7 +95,7 @@ class LockBench {
   // Runs the load, and verifies that the cluster has counted at least as many grants as the
   // clients. It may have counted more, because the load ends without waiting for its last
   // responses.
-  std::pair<LockLoadResult, Proof> measure(const LockLoadOptions& options) {
+  std::pair<LockLoadResult, WorkloadEvidence> measure(const LockLoadOptions& options) {
     const uint64_t before = grants();
     const LockLoadResult result = run_lock_load(options);
     return {result,
@@ -113,7 +113,7 @@ class LockBench {
     return text;
   }
 
-  void hundred_clients(const Title& title, LockProtocol protocol, double alone) {
+  void hundred_clients(const RowTitle& title, LockProtocol protocol, double alone) {
     if (!arguments_.wants(title.id) && alone == 0) {
       return;
     }
@@ -123,17 +123,18 @@ class LockBench {
     const std::string id = title.id;
     const std::string what =
         std::string("100 clients, 50 locks, 60 % shared, 3 nodes, ") + title.what;
-    report_.add({id + "_ops", what, result.per_second(), "ops/s", title.bar, Better::kHigher,
-                 note_of(result)},
+    report_.add({id + "_ops", what, result.per_second(), "ops/s", title.bar,
+                 BetterDirection::kHigher, note_of(result)},
                 proof);
-    report_.add({id + "_p99", what + ", p99", millis_at(result.operation, kP99), "ms",
-                 title.bar_p99_ms, Better::kLower, "acquire (including the wait) and release"},
-                proof);
+    report_.add(
+        {id + "_p99", what + ", p99", millis_at(result.operation, kP99), "ms", title.bar_p99_ms,
+         BetterDirection::kLower, "acquire (including the wait) and release"},
+        proof);
     if (alone > 0) {
       char note[80];
       std::snprintf(note, sizeof(note), "%.0f/s against %.0f/s", alone, result.per_second());
       report_.add({"lock_1_to_3", "throughput lost from 1 node to 3 nodes, over HTTP",
-                   (1 - result.per_second() / alone) * 100, "%", 40, Better::kLower, note},
+                   (1 - result.per_second() / alone) * 100, "%", 40, BetterDirection::kLower, note},
                   proof);
     }
   }
@@ -157,11 +158,12 @@ class LockBench {
     char note[120];
     std::snprintf(note, sizeof(note), "acquire %.3f, release %.3f ms; fdatasync p50 %.3f ms",
                   acquire_ms, release_ms, sync_ms);
-    report_.add({"lock_one_p50_x",
-                 "one client, uncontended, 3 nodes, p50 of the slower of acquire and release, as a "
-                 "multiple of fdatasync p50",
-                 std::max(acquire_ms, release_ms) / sync_ms, "x", 2.5, Better::kLower, note},
-                proof);
+    report_.add(
+        {"lock_one_p50_x",
+         "one client, uncontended, 3 nodes, p50 of the slower of acquire and release, as a "
+         "multiple of fdatasync p50",
+         std::max(acquire_ms, release_ms) / sync_ms, "x", 2.5, BetterDirection::kLower, note},
+        proof);
   }
 
   // Measures how quickly a released lock reaches the next waiter. Four clients, spread over all
@@ -182,7 +184,7 @@ class LockBench {
                   millis_at(result.hand_over, kP50),
                   static_cast<unsigned long long>(result.hand_over.count()));
     report_.add({"lock_hand_over_p99", "from sending a release to the next waiter's grant, p99",
-                 millis_at(result.hand_over, kP99), "ms", 3, Better::kLower, note},
+                 millis_at(result.hand_over, kP99), "ms", 3, BetterDirection::kLower, note},
                 proof);
   }
 
@@ -205,7 +207,7 @@ class LockBench {
       }
       report_.add(
           {id, std::string("provoked deadlocks in ") + what + ": longest time to detect one",
-           longest_ms, "ms", 100, Better::kLower, ""},
+           longest_ms, "ms", 100, BetterDirection::kLower, ""},
           {"deadlocks resolved", resolved, static_cast<uint64_t>(times)});
     }
   }
@@ -269,7 +271,7 @@ class LockBench {
     }
     report_.add({"lock_deadlocks_false",
                  "falsely reported deadlocks among 1,000 waits across two lock domains",
-                 static_cast<double>(false_ones), "", 0, Better::kLower, ""},
+                 static_cast<double>(false_ones), "", 0, BetterDirection::kLower, ""},
                 {"waits that have ended", granted + false_ones, 2 * rounds * pairs});
   }
 
@@ -291,7 +293,7 @@ class LockBench {
     if (!arguments_.wants("lock_redis")) {
       return;
     }
-    std::vector<Measured> measured = {own_locks()};
+    std::vector<Measurement> measured = {own_locks()};
     if (const std::unique_ptr<RedisStore> redis = RedisStore::start(directory_ + "/redis")) {
       const auto prepare = [](uint16_t port) {
         return read_back(port, {"GET", "lock:" + kNumber}, bulk("me"), kAllNumbers);
@@ -303,7 +305,7 @@ class LockBench {
     add_ratio(report_,
               {"lock_redis_x",
                "100 clients, a lock each, throughput relative to Redis SET NX PX with fsync", 0, "",
-               0.5, Better::kHigher, ""},
+               0.5, BetterDirection::kHigher, ""},
               measured);
   }
 
@@ -313,21 +315,21 @@ class LockBench {
     if (!arguments_.wants("lock_etcd")) {
       return;
     }
-    std::vector<Measured> measured = {own_locks()};
+    std::vector<Measurement> measured = {own_locks()};
     if (!find_program("etcd").empty()) {
       const EtcdStore etcd(directory_ + "/etcd");
-      std::vector<Side> sides;
+      std::vector<Contender> sides;
       sides.push_back(etcd_locks(etcd, 100));
       measured.push_back(by_turns(arguments_, std::move(sides)).front());
     }
     add_ratio(report_,
               {"lock_etcd_x",
                "100 clients, a lock each, throughput over RESP relative to a 3-node etcd over gRPC",
-               0, "", 2, Better::kHigher, ""},
+               0, "", 2, BetterDirection::kHigher, ""},
               measured);
   }
 
-  Measured own_locks() {
+  Measurement own_locks() {
     LockLoadOptions options = load(LockProtocol::kResp);
     options.own_resource = true;
     options.shared_percent = 0;
@@ -344,7 +346,7 @@ class LockBench {
       return;
     }
     const int kills = arguments_.sized(10, 2, 1);
-    std::optional<Proof> last;
+    std::optional<WorkloadEvidence> last;
     double longest_ms = 0;
     std::string each = "each:";
     for (int kill = 1; kill <= kills; ++kill) {
@@ -367,7 +369,7 @@ class LockBench {
       }
     }
     report_.add({"lock_killed_gap", "leader killed under load: longest time without grants",
-                 longest_ms, "ms", 1'000, Better::kLower, each + " ms"},
+                 longest_ms, "ms", 1'000, BetterDirection::kLower, each + " ms"},
                 *last);
   }
 

@@ -82,7 +82,7 @@ class QueueBench {
       report_.add({"queue_http",
                    "50 producers, 100 consumers, 10 queues, 1 KB, HTTP: messages sent, delivered "
                    "and acknowledged",
-                   result.per_second(), "/s", 10'000, Better::kHigher, note_of(result)},
+                   result.per_second(), "/s", 10'000, BetterDirection::kHigher, note_of(result)},
                   result.proof());
     }
   }
@@ -92,7 +92,7 @@ class QueueBench {
       options.batch = kBatch;
       const QueueLoadResult result = run_faultless(options);
       report_.add({"queue_resp32", "the same by RESP, in batches of up to 32", result.per_second(),
-                   "/s", 50'000, Better::kHigher, note_of(result)},
+                   "/s", 50'000, BetterDirection::kHigher, note_of(result)},
                   result.proof());
     }
   }
@@ -123,12 +123,14 @@ class QueueBench {
     options.name += "-waiting";
     options.stock = 0;
     const QueueLoadResult waiting = run_faultless(options);
-    const Proof proof("messages delivered", stocked.delivered + waiting.delivered,
-                      stocked.sent + waiting.sent);
+    const WorkloadEvidence proof("messages delivered", stocked.delivered + waiting.delivered,
+                                 stocked.sent + waiting.sent);
     const auto add = [&](const char* id, const char* what, const Histogram& took, double bar) {
       char note[60];
       std::snprintf(note, sizeof(note), "p99 %.2f ms", millis_at(took, kTailPart));
-      report_.add({id, what, millis_at(took, kMedianPart), "ms", bar, Better::kLower, note}, proof);
+      report_.add(
+          {id, what, millis_at(took, kMedianPart), "ms", bar, BetterDirection::kLower, note},
+          proof);
     };
     add("queue_p50_send", "enqueue p50 at 1,000/s, HTTP", stocked.enqueue, 1);
     add("queue_p50_take", "dequeue p50 at 1,000/s, HTTP, from a non-empty queue", stocked.dequeue,
@@ -166,11 +168,11 @@ class QueueBench {
     const NatsCluster servers(directory_ + "/nats");
     against({"queue_nats_x", "NATS JetStream"}, servers, [] { return nats_wire(kBodyBytes); });
   }
-  struct Title {
+  struct RowTitle {
     const char* id;
     const char* what;
   };
-  void against(const Title& title, const Broker& broker, const MakeWire& wire) {
+  void against(const RowTitle& title, const Broker& broker, const MakeWire& wire) {
     broker.wait_until_ready(wire, title.what);
     QueueLoadOptions load = resp_load();
     load.batch = kBatch;
@@ -185,7 +187,7 @@ class QueueBench {
                   millis_at(theirs.enqueue, kMedianPart), theirs.proof().text().c_str());
     report_.add(
         {title.id, std::string("against ") + title.what + ", same run, in batches of up to 32",
-         ours.per_second() / theirs.per_second(), "x", 1.5, Better::kHigher, note},
+         ours.per_second() / theirs.per_second(), "x", 1.5, BetterDirection::kHigher, note},
         ours.proof());
   }
 
@@ -210,7 +212,7 @@ class QueueBench {
                   static_cast<unsigned long long>(result.cut));
     report_.add({"queue_killed_gap",
                  "one node killed: recovery (the longest that any one queue delivered nothing)",
-                 result.longest_gap_ms, "ms", 1'000, Better::kLower, note},
+                 result.longest_gap_ms, "ms", 1'000, BetterDirection::kLower, note},
                 result.proof());
   }
 
@@ -245,8 +247,8 @@ class QueueBench {
     options.stock = messages - first;
     sent += run_queue_load(options).sent;
     resident[1] = store.resident_mb();
-    const Proof proof("messages that wait", json_number(store.get("/v1/queues/bench-0"), "waiting"),
-                      sent);
+    const WorkloadEvidence proof("messages that wait",
+                                 json_number(store.get("/v1/queues/bench-0"), "waiting"), sent);
     constexpr double kMebibyte = 1024 * 1024;
     const double each = (resident[1] - resident[0]) * kMebibyte / (messages - first);
     const double ten_million = resident[1] + (kMany - messages) * each / kMebibyte;
@@ -256,10 +258,10 @@ class QueueBench {
                   "with 10,000,000",
                   resident[0], resident[1], ten_million);
     report_.add({"queue_waiting", "memory per queued 1 KB message on one node", each, "B", 70,
-                 Better::kLower, note},
+                 BetterDirection::kLower, note},
                 proof);
     report_.add({"queue_waiting_10m", "extrapolated: a node with ten million messages", ten_million,
-                 "MB", 1'000, Better::kLower, ""},
+                 "MB", 1'000, BetterDirection::kLower, ""},
                 proof);
   }
 

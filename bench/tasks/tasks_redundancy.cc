@@ -41,7 +41,7 @@ std::string registration_of(uint64_t number, const std::string& capabilities) {
                           R"(","capabilities":[)" + capabilities + "]}");
 }
 
-Proof find_workers(const QuorateStore& store) {
+WorkloadEvidence find_workers(const QuorateStore& store) {
   uint64_t found = 0;
   const std::string workers = store.get("/v1/workers");
   for (uint32_t id = 0; id < kClientsAtOnce; ++id) {
@@ -86,7 +86,7 @@ class RedundancyBench {
   }
 
  private:
-  struct Loaded {
+  struct ThroughputResult {
     double per_second = 0;
     double median_millis = 0;
     double per_cpu_second = 0;  // operations per CPU second, over all nodes
@@ -119,7 +119,7 @@ class RedundancyBench {
 
   // Verifies that each run has all the tasks that were submitted. It may have more, because a
   // request that was retried after a failure may have added its task twice.
-  [[nodiscard]] Proof find_tasks() const {
+  [[nodiscard]] WorkloadEvidence find_tasks() const {
     uint64_t found = 0;
     uint64_t expected = 0;
     for (const auto& [run, tasks] : submitted_) {
@@ -134,18 +134,18 @@ class RedundancyBench {
     report_.add_values(id_ + "_" + name, what, values, find_tasks());
   }
 
-  [[nodiscard]] Loaded load(uint32_t clients, const HttpConversation::Make& make) const {
+  [[nodiscard]] ThroughputResult load(uint32_t clients, const HttpLoadGenerator::Make& make) const {
     return load(clients, std::max<uint64_t>(arguments_.operations, clients), make);
   }
-  [[nodiscard]] Loaded load(uint32_t clients, uint64_t operations,
-                            const HttpConversation::Make& make) const {
+  [[nodiscard]] ThroughputResult load(uint32_t clients, uint64_t operations,
+                                      const HttpLoadGenerator::Make& make) const {
     std::vector<double> rates;
     std::vector<double> latencies;
     const uint16_t port = leader();
     const double cpu = store_->cpu_seconds();
     for (uint32_t run = 0; run < arguments_.runs; ++run) {
-      HttpConversation conversation(clients, make);
-      const Ran ran = run_closed_loop({port}, clients, {operations}, conversation);
+      HttpLoadGenerator conversation(clients, make);
+      const LoopResult ran = run_closed_loop({port}, clients, {operations}, conversation);
       rates.push_back(ran.per_second());
       latencies.push_back(millis_at(ran.took, 500'000));
     }
@@ -157,18 +157,18 @@ class RedundancyBench {
 
   void measure_operations() {
     uint64_t number = 0;
-    const Loaded registered =
+    const ThroughputResult registered =
         load(kClientsAtOnce, [&number](size_t) { return registration_of(++number, R"("cuda")"); });
     report_.add_values(id_ + "_register", "50 clients register workers", registered.values(),
                        find_workers(*store_));
-    const Loaded updated = load(kClientsAtOnce, [&number](size_t) {
+    const ThroughputResult updated = load(kClientsAtOnce, [&number](size_t) {
       const std::string id = std::to_string(++number % kClientsAtOnce);
       return http_request("POST", "/api/workers/status",
                           R"({"worker_id":"w)" + id + R"(","status":"running"})");
     });
     report_.add_values(id_ + "_status", "50 clients send the status of workers", updated.values(),
                        find_workers(*store_));
-    const Loaded submitted = load(kClientsAtOnce, [this, &number](size_t) {
+    const ThroughputResult submitted = load(kClientsAtOnce, [this, &number](size_t) {
       ++submitted_["tasks"];
       return http_request(
           "POST", "/api/tasks/submit",
@@ -176,7 +176,7 @@ class RedundancyBench {
     });
     add("submit", "50 clients submit tasks", submitted.values());
     grow_to(1'000);
-    const Loaded queried = load(kClientsAtOnce, [&number](size_t) {
+    const ThroughputResult queried = load(kClientsAtOnce, [&number](size_t) {
       return http_request("GET", list_path() + "&after=" + std::to_string(++number % 1'000));
     });
     add("query", "50 clients query one task each", queried.values());
@@ -191,7 +191,7 @@ class RedundancyBench {
       if (rate == 0) {
         std::this_thread::sleep_for(std::chrono::duration<double>(seconds));
       } else {
-        HttpConversation clients(kClientsAtOnce, [this](size_t) { return submission(1); });
+        HttpLoadGenerator clients(kClientsAtOnce, [this](size_t) { return submission(1); });
         run_closed_loop({port}, kClientsAtOnce,
                         {.seconds = seconds, .per_second = static_cast<double>(rate)}, clients);
       }
@@ -208,7 +208,7 @@ class RedundancyBench {
     for (const uint64_t size : {1U, 10U, 50U, 100U, 500U}) {
       const uint64_t requests =
           std::clamp<uint64_t>(arguments_.operations * 10 / size, 1, arguments_.operations);
-      const Loaded loaded = load(1, requests, [&](size_t) { return submission(size); });
+      const ThroughputResult loaded = load(1, requests, [&](size_t) { return submission(size); });
       add(std::to_string(size), "one client submits batches of " + std::to_string(size) + " tasks",
           {{"rate", loaded.per_second * static_cast<double>(size), "/s"},
            {"p50", loaded.median_millis, "ms"}});
@@ -233,8 +233,8 @@ class RedundancyBench {
 
   void measure_clients() {
     for (const uint32_t clients : {100U, 500U, 1'000U, 5'000U, 10'000U}) {
-      const Loaded loaded = load(arguments_.sized(clients, clients, clients / 100),
-                                 [&](size_t) { return submission(1); });
+      const ThroughputResult loaded = load(arguments_.sized(clients, clients, clients / 100),
+                                           [&](size_t) { return submission(1); });
       add(std::to_string(clients), std::to_string(clients) + " clients submit tasks",
           {{"p50", loaded.median_millis, "ms"}});
     }
@@ -371,8 +371,8 @@ void measure_compaction(Report& report, const Arguments& arguments, const std::s
   for (char letter = 'a'; letter < 'i'; ++letter) {
     capabilities += ",\"" + std::string(20, letter) + "\"";
   }
-  HttpConversation clients(kClientsAtOnce,
-                           [&](size_t client) { return registration_of(client, capabilities); });
+  HttpLoadGenerator clients(kClientsAtOnce,
+                            [&](size_t client) { return registration_of(client, capabilities); });
   const uint64_t requests = arguments.sized(1'000'000U, 110'000, kClientsAtOnce);
   const double cpu = store.cpu_seconds();
   run_closed_loop(store.http_ports(), kClientsAtOnce, {requests}, clients);

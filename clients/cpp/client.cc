@@ -36,11 +36,11 @@ Result<Reply> as_reply(Reply reply) { return reply; }
 
 }  // namespace
 
-Client::Client(std::unique_ptr<wire::Core> core) : core_(std::move(core)) {}
+Client::Client(std::unique_ptr<wire::ClientCore> core) : core_(std::move(core)) {}
 Client::~Client() = default;
 
 Result<std::unique_ptr<Client>> Client::connect(const ClientOptions& options) {
-  Result<std::unique_ptr<wire::Core>> core = wire::Core::open(options, false);
+  Result<std::unique_ptr<wire::ClientCore>> core = wire::ClientCore::open(options, false);
   RETURN_IF_ERROR(core);
   return std::unique_ptr<Client>(new Client(std::move(*core)));
 }
@@ -108,7 +108,7 @@ Pending<Reply> Client::command(const std::vector<std::string>& words) {
     return refused<Reply>("the command must not be empty");
   }
   const Call<Reply> call(as_reply, core_->timeout());
-  call.request->again = wire::Request::Again::kIfNotDone;
+  call.request->again = wire::Request::RetryPolicy::kIfNotDone;
   call.request->writes = true;
   wire::append_command(Words(words.begin(), words.end()), call.request->bytes);
   core_->submit(call.request);

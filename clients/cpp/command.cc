@@ -6,12 +6,12 @@
 namespace quorate::wire {
 namespace {
 
-std::string_view name_of(Txn::Compare::What what) {
+std::string_view name_of(Txn::Compare::Property what) {
   switch (what) {
-    case Txn::Compare::What::kVersion: return "VERSION";
-    case Txn::Compare::What::kCreated: return "CREATED";
-    case Txn::Compare::What::kRevision: return "REVISION";
-    case Txn::Compare::What::kValue: return "VALUE";
+    case Txn::Compare::Property::kVersion: return "VERSION";
+    case Txn::Compare::Property::kCreated: return "CREATED";
+    case Txn::Compare::Property::kRevision: return "REVISION";
+    case Txn::Compare::Property::kValue: return "VALUE";
   }
   return "VERSION";
 }
@@ -44,7 +44,7 @@ void Command::add(const Txn& txn) {
   for (const Txn::Compare& compare : txn.compares) {
     add("IF", compare.key);
     add(name_of(compare.what), name_of(compare.relation));
-    if (compare.what == Txn::Compare::What::kValue) {
+    if (compare.what == Txn::Compare::Property::kValue) {
       add(compare.value);
     } else {
       add_number(compare.number);
@@ -63,12 +63,12 @@ void Command::add_all(std::string_view branch, const std::vector<Txn::Command>& 
   }
 }
 
-Result<TxnDone> as_txn_done(Reply reply) {
+Result<TxnResult> as_txn_done(Reply reply) {
   if (reply.items.size() != 3) {
     return not_expected(reply);
   }
-  return TxnDone{reply.items[0].integer != 0, static_cast<uint64_t>(reply.items[1].integer),
-                 std::move(reply.items[2].items)};
+  return TxnResult{reply.items[0].integer != 0, static_cast<uint64_t>(reply.items[1].integer),
+                   std::move(reply.items[2].items)};
 }
 
 }  // namespace quorate::wire

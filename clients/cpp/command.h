@@ -68,6 +68,6 @@ class Command {
 };
 
 // Converts the reply to KV.TXN.
-[[nodiscard]] Result<TxnDone> as_txn_done(Reply reply);
+[[nodiscard]] Result<TxnResult> as_txn_done(Reply reply);
 
 }  // namespace quorate::wire

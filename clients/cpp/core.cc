@@ -66,8 +66,8 @@ bool may_be_stranger(const Status& error) {
 
 // Builds the settings of a connection, including the commands that it sends first: AUTH, and KV.USE
 // to select the keyspace.
-Link::Settings settings_of(const ClientOptions& options) {
-  Link::Settings settings;
+NodeConnection::Settings settings_of(const ClientOptions& options) {
+  NodeConnection::Settings settings;
   settings.silence_max = client::nanos(options.silence_max);
   const auto greet_with = [&settings](const std::vector<std::string_view>& words) {
     append_command(words, settings.greeting);
@@ -86,7 +86,7 @@ Link::Settings settings_of(const ClientOptions& options) {
 
 }  // namespace
 
-Result<std::unique_ptr<Core>> Core::open(const ClientOptions& options, bool stays) {
+Result<std::unique_ptr<ClientCore>> ClientCore::open(const ClientOptions& options, bool stays) {
   std::vector<Address> seeds;
   for (const std::string& node : options.nodes) {
     const std::optional<Address> address = parse_address(node);
@@ -98,16 +98,17 @@ Result<std::unique_ptr<Core>> Core::open(const ClientOptions& options, bool stay
   if (seeds.empty()) {
     return Status(Code::kInvalidArgument, "'nodes' must not be empty");
   }
-  Link::Settings settings = settings_of(options);
+  NodeConnection::Settings settings = settings_of(options);
   if (options.tls) {
     const auto tls = client::make_tls(options);
     RETURN_IF_ERROR(tls);
     settings.tls = *tls;
   }
-  return std::make_unique<Core>(options, Router(std::move(seeds), stays), settings);
+  return std::make_unique<ClientCore>(options, Router(std::move(seeds), stays), settings);
 }
 
-Core::Core(const ClientOptions& options, Router router, const Link::Settings& settings)
+ClientCore::ClientCore(const ClientOptions& options, Router router,
+                       const NodeConnection::Settings& settings)
     : options_(options),
       settings_(settings),
       work_(asio::make_work_guard(loop_)),
@@ -119,7 +120,7 @@ Core::Core(const ClientOptions& options, Router router, const Link::Settings& se
   asio::post(loop_, [this] { sweep(); });
 }
 
-Core::~Core() {
+ClientCore::~ClientCore() {
   asio::post(loop_, [this] {
     for (auto* const links : {&links_, &own_links_}) {
       for (const auto& link : *links) {
@@ -139,9 +140,9 @@ Core::~Core() {
   thread_.join();
 }
 
-std::string Core::next_id() { return id_prefix_ + std::to_string(++last_id_); }
+std::string ClientCore::next_id() { return id_prefix_ + std::to_string(++last_id_); }
 
-int Core::slot_of_all(std::string_view prefix) const {
+int ClientCore::slot_of_all(std::string_view prefix) const {
   if (!prefix.empty()) {
     return slot_of(prefix);
   }
@@ -151,12 +152,12 @@ int Core::slot_of_all(std::string_view prefix) const {
   return 0;
 }
 
-std::vector<Address> Core::nodes() {
+std::vector<Address> ClientCore::nodes() {
   const std::lock_guard lock(mutex_);
   return router_.nodes();
 }
 
-void Core::submit(RequestRef request) {
+void ClientCore::submit(RequestRef request) {
   bool first = false;
   {
     const std::lock_guard lock(mutex_);
@@ -177,7 +178,7 @@ void Core::submit(RequestRef request) {
   }
 }
 
-void Core::take_new() {
+void ClientCore::take_new() {
   std::vector<RequestRef> taken;
   {
     const std::lock_guard lock(mutex_);
@@ -189,7 +190,7 @@ void Core::take_new() {
   }
 }
 
-size_t Core::node_for(const Request& request) {
+size_t ClientCore::node_for(const Request& request) {
   links_.resize(router_.nodes().size());
   size_t number = router_.pick(request.slot, request.tries);
   // Prefer a node whose connection has not failed recently.
@@ -202,12 +203,13 @@ size_t Core::node_for(const Request& request) {
   return number;
 }
 
-std::shared_ptr<Link> Core::link_to(size_t node, const Link::Settings& how) {
+std::shared_ptr<NodeConnection> ClientCore::link_to(size_t node,
+                                                    const NodeConnection::Settings& how) {
   const auto& [host, port] = router_.nodes()[node];
-  return std::make_shared<Link>(loop_, host, port, how, *this);
+  return std::make_shared<NodeConnection>(loop_, host, port, how, *this);
 }
 
-void Core::send(const RequestRef& request) {
+void ClientCore::send(const RequestRef& request) {
   request->node = node_for(*request);
   const bool is_alone = request->stream != nullptr || request->waits.count() != 0;
   if (is_alone) {
@@ -217,8 +219,8 @@ void Core::send(const RequestRef& request) {
   }
 }
 
-void Core::send_shared(const RequestRef& request) {
-  std::shared_ptr<Link>& link = links_[request->node];
+void ClientCore::send_shared(const RequestRef& request) {
+  std::shared_ptr<NodeConnection>& link = links_[request->node];
   if (link == nullptr) {
     link = link_to(request->node, settings_);
   }
@@ -227,9 +229,9 @@ void Core::send_shared(const RequestRef& request) {
 
 // ---- dedicated connections --------------------------------------------------------------------
 
-void Core::send_alone(const RequestRef& request) {
+void ClientCore::send_alone(const RequestRef& request) {
   end_alone(*request);
-  Link::Settings how = settings_;
+  NodeConnection::Settings how = settings_;
   how.silence_max += std::min(request->waits, kWaitSilenceMax);
   request->next_probe = now() + kBetweenProbes;
   if (request->stream != nullptr) {
@@ -241,7 +243,7 @@ void Core::send_alone(const RequestRef& request) {
   request->link->add(request);
 }
 
-void Core::end_alone(Request& request) {
+void ClientCore::end_alone(Request& request) {
   if (request.link != nullptr) {
     request.link->close();
     std::erase(own_links_, request.link);
@@ -249,7 +251,7 @@ void Core::end_alone(Request& request) {
   }
 }
 
-void Core::probe(Request& wait) {
+void ClientCore::probe(Request& wait) {
   wait.next_probe = now() + kBetweenProbes;
   const auto ping = std::make_shared<Request>();
   append_command({"PING"}, ping->bytes);
@@ -257,7 +259,7 @@ void Core::probe(Request& wait) {
   ping->deadline = now() + kWaitSilenceMax;
   // The ping checks that the node on which the call `wait` is blocked is still alive. A retried
   // ping proves nothing, because it may have gone to a different node.
-  ping->done = [&tries = ping->tries, link = wait.link](const Parsed& reply) {
+  ping->done = [&tries = ping->tries, link = wait.link](const ParsedReply& reply) {
     if (reply.ok() && tries == 0) {
       link->note_alive();
     }
@@ -266,7 +268,7 @@ void Core::probe(Request& wait) {
   send_shared(ping);
 }
 
-void Core::resume(const RequestRef& request) {
+void ClientCore::resume(const RequestRef& request) {
   asio::post(loop_, [request] {
     if (request->link != nullptr) {
       request->link->resume();
@@ -274,7 +276,7 @@ void Core::resume(const RequestRef& request) {
   });
 }
 
-void Core::drop(const RequestRef& request) {
+void ClientCore::drop(const RequestRef& request) {
   asio::post(loop_, [this, request] {
     if (request->done) {
       end(request, Status(Code::kUnavailable, "the call was cancelled"));
@@ -282,18 +284,18 @@ void Core::drop(const RequestRef& request) {
   });
 }
 
-void Core::flush() {
+void ClientCore::flush() {
   for (auto* const links : {&links_, &own_links_}) {
     // Iterate by index and copy each pointer, because a callback may modify the list.
     for (size_t i = 0; i < links->size(); ++i) {
-      if (const std::shared_ptr<Link> link = (*links)[i]; link != nullptr) {
+      if (const std::shared_ptr<NodeConnection> link = (*links)[i]; link != nullptr) {
         link->flush();
       }
     }
   }
 }
 
-void Core::on_reply(const RequestRef& request, Parsed reply) {
+void ClientCore::on_reply(const RequestRef& request, ParsedReply reply) {
   if (!request->done) {
     return;  // the call has already timed out
   }
@@ -315,7 +317,7 @@ void Core::on_reply(const RequestRef& request, Parsed reply) {
     return end(request, std::move(reply));
   }
   const bool was_not_done = reply.status().code() != Code::kUnknownOutcome;
-  if (request->again == Again::kIfNotDone && !was_not_done) {
+  if (request->again == RetryPolicy::kIfNotDone && !was_not_done) {
     return end(request, std::move(reply));
   }
   request->doubtful = request->doubtful || !was_not_done;
@@ -326,7 +328,8 @@ void Core::on_reply(const RequestRef& request, Parsed reply) {
   retry(request, reply.status());
 }
 
-void Core::on_lost(Link&, std::vector<RequestRef> requests, const Status& why, bool refused) {
+void ClientCore::on_lost(NodeConnection&, std::vector<RequestRef> requests, const Status& why,
+                         bool refused) {
   for (const RequestRef& request : requests) {
     router_.leave(request->node);
     if (!request->done) {
@@ -334,7 +337,7 @@ void Core::on_lost(Link&, std::vector<RequestRef> requests, const Status& why, b
     }
     if (refused && !request->reached && !router_.is_spare(request->node)) {
       end(request, why);
-    } else if (request->reached && request->again == Again::kIfNotDone) {
+    } else if (request->reached && request->again == RetryPolicy::kIfNotDone) {
       end(request, Status(Code::kUnknownOutcome, why.message()));
     } else {
       request->doubtful = request->reached;
@@ -347,7 +350,7 @@ void Core::on_lost(Link&, std::vector<RequestRef> requests, const Status& why, b
   }
 }
 
-void Core::retry(const RequestRef& request, const Status& why) {
+void ClientCore::retry(const RequestRef& request, const Status& why) {
   const auto pause = kPauseMin * (1 << std::min(request->tries, kPauseDoublingsMax));
   ++request->tries;
   request->next_try = now() + pause;
@@ -363,7 +366,7 @@ void Core::retry(const RequestRef& request, const Status& why) {
   resting_.push_back(request);
 }
 
-void Core::end(const RequestRef& request, Parsed result) {
+void ClientCore::end(const RequestRef& request, ParsedReply result) {
   // Copy the pointer, because `request` may be a reference to the list element that is erased
   // below.
   const RequestRef held = request;
@@ -374,7 +377,7 @@ void Core::end(const RequestRef& request, Parsed result) {
   done(std::move(result));
 }
 
-void Core::sweep() {
+void ClientCore::sweep() {
   const Time time = now();
   for (auto next = under_way_.begin(); next != under_way_.end();) {
     const RequestRef request = *next++;
@@ -401,7 +404,7 @@ void Core::sweep() {
   }
   for (auto* const links : {&links_, &own_links_}) {
     for (size_t i = 0; i < links->size(); ++i) {
-      if (const std::shared_ptr<Link> link = (*links)[i]; link != nullptr) {
+      if (const std::shared_ptr<NodeConnection> link = (*links)[i]; link != nullptr) {
         link->check(time);
       }
     }
@@ -419,13 +422,13 @@ void Core::sweep() {
   });
 }
 
-void Core::ask_for_slots() {
+void ClientCore::ask_for_slots() {
   asking_for_slots_ = true;
   slots_due_ = now() + (router_.stays() ? kNodesEvery : kSlotsEvery);
   auto request = std::make_shared<Request>();
   append_command({"KV.SLOTS"}, request->bytes);
   request->deadline = now() + kSlotsEvery;
-  request->done = [this](const Parsed& reply) {
+  request->done = [this](const ParsedReply& reply) {
     asking_for_slots_ = false;
     if (reply.ok()) {
       const std::lock_guard lock(mutex_);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Core: the I/O thread of a client, with its connections and the retry logic for all calls.
+// ClientCore: the I/O thread of a client, with its connections and the retry logic for all calls.
 //
 // Calls are queued under a lock, which is held only for the push. The thread takes all queued
 // calls, passes each to the connection of its node, and then flushes each connection once. A failed
@@ -29,15 +29,16 @@
 
 namespace quorate::wire {
 
-class Core final : public Link::Owner {
+class ClientCore final : public NodeConnection::ReplyHandler {
  public:
-  // If `stays` is set, the Core is "sticky": all calls go to one node until it fails (see Router).
-  // Fails only for invalid options.
-  [[nodiscard]] static Result<std::unique_ptr<Core>> open(const ClientOptions& options, bool stays);
-  Core(const ClientOptions& options, Router router, const Link::Settings& settings);
-  ~Core() override;
-  Core(const Core&) = delete;
-  Core& operator=(const Core&) = delete;
+  // If `stays` is set, the ClientCore is "sticky": all calls go to one node until it fails (see
+  // Router). Fails only for invalid options.
+  [[nodiscard]] static Result<std::unique_ptr<ClientCore>> open(const ClientOptions& options,
+                                                                bool stays);
+  ClientCore(const ClientOptions& options, Router router, const NodeConnection::Settings& settings);
+  ~ClientCore() override;
+  ClientCore(const ClientCore&) = delete;
+  ClientCore& operator=(const ClientCore&) = delete;
 
   // May be called on any thread.
   void submit(RequestRef request);
@@ -57,18 +58,19 @@ class Core final : public Link::Owner {
   [[nodiscard]] int slot_of_all(std::string_view prefix) const;
 
  private:
-  using Again = Request::Again;
+  using RetryPolicy = Request::RetryPolicy;
 
-  void on_reply(const RequestRef& request, Parsed reply) override;
-  void on_lost(Link& link, std::vector<RequestRef> requests, const Status& why,
+  void on_reply(const RequestRef& request, ParsedReply reply) override;
+  void on_lost(NodeConnection& link, std::vector<RequestRef> requests, const Status& why,
                bool refused) override;
 
   void take_new();
   void send(const RequestRef& request);
   void retry(const RequestRef& request, const Status& why);
-  void end(const RequestRef& request, Parsed result);
+  void end(const RequestRef& request, ParsedReply result);
   [[nodiscard]] size_t node_for(const Request& request);
-  [[nodiscard]] std::shared_ptr<Link> link_to(size_t node, const Link::Settings& how);
+  [[nodiscard]] std::shared_ptr<NodeConnection> link_to(size_t node,
+                                                        const NodeConnection::Settings& how);
   void send_shared(const RequestRef& request);
   // Sends the request over a dedicated connection. This is for streams and blocking calls.
   void send_alone(const RequestRef& request);
@@ -79,13 +81,15 @@ class Core final : public Link::Owner {
   void ask_for_slots();
 
   const ClientOptions options_;
-  const Link::Settings settings_;
+  const NodeConnection::Settings settings_;
   boost::asio::io_context loop_{1};
   boost::asio::executor_work_guard<boost::asio::io_context::executor_type> work_;
   boost::asio::steady_timer timer_;
   Router router_;  // the I/O thread changes its node list under mutex_, for nodes()
-  std::vector<std::shared_ptr<Link>> links_;      // shared connections, by the router's node number
-  std::vector<std::shared_ptr<Link>> own_links_;  // dedicated connections of single requests
+  std::vector<std::shared_ptr<NodeConnection>>
+      links_;  // shared connections, by the router's node number
+  std::vector<std::shared_ptr<NodeConnection>>
+      own_links_;  // dedicated connections of single requests
   std::list<RequestRef> under_way_;
   std::vector<RequestRef> resting_;  // requests that wait for their backoff
   bool is_idle_ = true;              // no call was in progress at the last sweep
@@ -150,7 +154,7 @@ struct Call {
 
   Call(Result<T> (*read)(Reply), Duration timeout) {
     request->deadline = after(timeout);
-    request->done = [slot = slot, read](Parsed reply) {
+    request->done = [slot = slot, read](ParsedReply reply) {
       if (reply.ok()) {
         slot->fill(read(std::move(*reply)));
       } else {
@@ -164,7 +168,7 @@ struct Call {
 // Sends a read. A linearizable read goes to the leader of the slot; weaker reads go round-robin to
 // any node.
 template <class T>
-Pending<T> read_at(Core& core, const Words& words, int slot, const GetOptions& how,
+Pending<T> read_at(ClientCore& core, const Words& words, int slot, const GetOptions& how,
                    Result<T> (*read)(Reply)) {
   const Call<T> call(read, how.timeout == Duration() ? core.timeout() : how.timeout);
   const std::string bound = std::to_string(how.bound.millis());
@@ -189,19 +193,19 @@ Pending<T> read_at(Core& core, const Words& words, int slot, const GetOptions& h
 }
 
 template <class T>
-Pending<T> read_of(Core& core, const Words& words, std::string_view key, const GetOptions& how,
-                   Result<T> (*read)(Reply)) {
+Pending<T> read_of(ClientCore& core, const Words& words, std::string_view key,
+                   const GetOptions& how, Result<T> (*read)(Reply)) {
   return read_at(core, words, slot_of(key), how, read);
 }
 
 // The key that determines which node receives a write, and the write's optional fencing token.
-struct Target {
+struct WriteTarget {
   std::string_view key;  // empty: any node
   const Fence* fence;
 };
 
 template <class T>
-Pending<T> write_of(Core& core, const Words& words, const Target& target,
+Pending<T> write_of(ClientCore& core, const Words& words, const WriteTarget& target,
                     Result<T> (*read)(Reply)) {
   const Call<T> call(read, core.timeout());
   call.request->slot = target.key.empty() ? -1 : slot_of(target.key);

@@ -81,11 +81,11 @@ Entry entry_of(const Reply& map) {
   return entry;
 }
 
-Result<Written> as_written(Reply reply) {
+Result<WriteResult> as_written(Reply reply) {
   if (!is_map(reply)) {
     return not_expected(reply);
   }
-  return Written{number_of(reply, "version"), number_of(reply, "revision")};
+  return WriteResult{number_of(reply, "version"), number_of(reply, "revision")};
 }
 
 Result<Entry> as_entry(Reply reply) {
@@ -113,13 +113,13 @@ Result<std::optional<Duration>> as_ttl(Reply reply) {
   return std::optional(Duration::millis(reply.integer));
 }
 
-Result<Rated> as_rated(Reply reply) {
+Result<RateLimitResult> as_rated(Reply reply) {
   if (!is_map(reply)) {
     return not_expected(reply);
   }
   const auto retry_after = static_cast<int64_t>(number_of(reply, "retry_after_ms"));
-  return Rated{number_of(reply, "allowed") != 0, number_of(reply, "tokens_left"),
-               Duration::millis(retry_after)};
+  return RateLimitResult{number_of(reply, "allowed") != 0, number_of(reply, "tokens_left"),
+                         Duration::millis(retry_after)};
 }
 
 Result<std::vector<std::optional<Entry>>> as_entries(Reply reply) {
@@ -184,8 +184,8 @@ Pending<std::optional<Duration>> Client::ttl(std::string_view key) {
   return read_of(*core_, {"PTTL", key}, key, {}, as_ttl);
 }
 
-Pending<Written> Client::put(std::string_view key, std::string_view value,
-                             const ChangeOptions& options) {
+Pending<WriteResult> Client::put(std::string_view key, std::string_view value,
+                                 const ChangeOptions& options) {
   Command command = {"KV.PUT", key, value};
   command.add_ttl(options.ttl);
   command.add_if("KEEPTTL", options.keep_ttl);
@@ -203,13 +203,13 @@ Pending<bool> Client::remove_if(std::string_view key, const ChangeOptions& condi
   return write_of(*core_, command.words(), {key, conditions.fence}, as_removed);
 }
 
-Pending<TxnDone> Client::txn(const Txn& txn, const Fence* fence) {
+Pending<TxnResult> Client::txn(const Txn& txn, const Fence* fence) {
   Command command = {"KV.TXN"};
   command.add(txn);
   return write_of(*core_, command.words(), {key_of(txn), fence}, wire::as_txn_done);
 }
 
-Pending<Rated> Client::rate_limit(std::string_view name, const RateLimit& limit) {
+Pending<RateLimitResult> Client::rate_limit(std::string_view name, const RateLimit& limit) {
   Command command = {"KV.LIMIT", name};
   command.add_number(limit.burst);
   command.add_number(limit.tokens);
@@ -220,7 +220,7 @@ Pending<Rated> Client::rate_limit(std::string_view name, const RateLimit& limit)
 
 // ---- many keys ---------------------------------------------------------------------------------
 
-Pending<uint64_t> Client::put_many(const Pairs& pairs, const ManyOptions& options) {
+Pending<uint64_t> Client::put_many(const Pairs& pairs, const SetManyOptions& options) {
   if (pairs.empty()) {
     return refused<uint64_t>("the batch must not be empty");
   }

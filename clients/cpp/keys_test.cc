@@ -40,7 +40,7 @@ class WireKeysTest : public ClusterTest {
 };
 
 TEST_F(WireKeysTest, a_write_can_be_conditional_on_an_earlier_read) {
-  const Result<Written> first = client_->put("k", "1").wait();
+  const Result<WriteResult> first = client_->put("k", "1").wait();
   ASSERT_TRUE(first.ok()) << first.status().to_string();
   EXPECT_EQ(first->version, 1u);
   const Result<Entry> seen = client_->entry("k").wait();
@@ -123,11 +123,11 @@ TEST_F(WireKeysTest, a_transaction_runs_either_its_then_or_its_else_branch) {
   const Txn take = {.compares = {{.key = "{u}seat"}},  // version 0: the key does not exist
                     .then = {{"SET", "{u}seat", "12A"}, {"INCR", "{u}sold"}},
                     .otherwise = {{"GET", "{u}seat"}, {"INCR", "{u}seat"}}};
-  const Result<TxnDone> first = client_->txn(take).wait();
+  const Result<TxnResult> first = client_->txn(take).wait();
   ASSERT_TRUE(first.ok()) << first.status().to_string();
   EXPECT_TRUE(first->held);
   EXPECT_EQ(first->answers[1].integer, 1);
-  const Result<TxnDone> second = client_->txn(take).wait();
+  const Result<TxnResult> second = client_->txn(take).wait();
   EXPECT_FALSE(second->held);
   EXPECT_EQ(second->answers[0].text, "12A");
   EXPECT_EQ(second->answers[1].kind, Reply::Kind::kError);
@@ -137,12 +137,12 @@ TEST_F(WireKeysTest, a_transaction_runs_either_its_then_or_its_else_branch) {
 
 TEST_F(WireKeysTest, a_rate_limit_grants_no_more_tokens_than_its_bucket_holds) {
   const RateLimit limit = {.burst = 20, .period = Duration::seconds(1000)};
-  std::vector<Pending<Rated>> asked;
+  std::vector<Pending<RateLimitResult>> asked;
   for (int i = 0; i < 50; ++i) {
     asked.push_back(client_->rate_limit("api", limit));
   }
   int allowed = 0;
-  for (Pending<Rated>& one : asked) {
+  for (Pending<RateLimitResult>& one : asked) {
     allowed += one.wait()->allowed ? 1 : 0;
   }
   EXPECT_EQ(allowed, 20);

@@ -43,8 +43,8 @@ void append_attempt(Request& request, std::string& out) {
 
 }  // namespace
 
-Link::Link(asio::io_context& loop, std::string host, std::string port, const Settings& settings,
-           Owner& owner)
+NodeConnection::NodeConnection(asio::io_context& loop, std::string host, std::string port,
+                               const Settings& settings, ReplyHandler& owner)
     : loop_(loop),
       host_(std::move(host)),
       port_(std::move(port)),
@@ -52,7 +52,7 @@ Link::Link(asio::io_context& loop, std::string host, std::string port, const Set
       owner_(&owner) {}
 
 template <class Then>
-auto Link::guarded(Then then) {
+auto NodeConnection::guarded(Then then) {
   return [ self = shared_from_this(), wire = wire_, then = std::move(then) ]<class... More>(
       const Error& error,
       More&&... more) mutable requires std::is_invocable_v<Then&, const Error&, More&&...> {
@@ -62,13 +62,13 @@ auto Link::guarded(Then then) {
   };
 }
 
-void Link::add(RequestRef request) {
+void NodeConnection::add(RequestRef request) {
   const bool is_idle = waiting_.empty() && owed_.empty();
   silence_max_ = std::min(is_idle ? settings_.silence_max : silence_max_, request->silence_max);
   waiting_.push_back(std::move(request));
 }
 
-void Link::flush() {
+void NodeConnection::flush() {
   if (waiting_.empty()) {
     return;
   }
@@ -79,29 +79,29 @@ void Link::flush() {
   }
 }
 
-void Link::close() {
+void NodeConnection::close() {
   owner_ = nullptr;
   forget_connection();
   waiting_.clear();
   owed_.clear();
 }
 
-void Link::check(Time time) {
+void NodeConnection::check(Time time) {
   const bool owes = state_ == State::kConnecting || !owed_.empty() || writing_;
   if (state_ != State::kIdle && owes && !is_resting_ && time - heard_ > silence_max_) {
     fail("the node does not respond");
   }
 }
 
-void Link::note_alive() {
+void NodeConnection::note_alive() {
   if (state_ == State::kOpen) {
     heard_ = now();
   }
 }
 
-void Link::connect() {
+void NodeConnection::connect() {
   state_ = State::kConnecting;
-  wire_ = std::make_shared<Wire>(loop_);
+  wire_ = std::make_shared<BufferedSocket>(loop_);
   heard_ = now();
   wire_->resolver.async_resolve(
       host_, port_, guarded([this](const Error& error, const tcp::resolver::results_type& found) {
@@ -119,7 +119,7 @@ void Link::connect() {
       }));
 }
 
-void Link::on_connected() {
+void NodeConnection::on_connected() {
   Error ignored;
   wire_->socket.set_option(tcp::no_delay(true), ignored);
   if (settings_.tls == nullptr) {
@@ -144,7 +144,7 @@ void Link::on_connected() {
 
 // Sends AUTH and KV.USE. Requests are held back until these have succeeded, so that none is
 // executed with the wrong identity or keyspace.
-void Link::greet() {
+void NodeConnection::greet() {
   read();
   state_ = settings_.greetings == 0 ? State::kOpen : State::kGreeting;
   wire_->out = settings_.greeting;
@@ -152,7 +152,7 @@ void Link::greet() {
   write();
 }
 
-void Link::write() {
+void NodeConnection::write() {
   if (owed_.empty()) {
     heard_ = now();
   }
@@ -183,7 +183,7 @@ void Link::write() {
   });
 }
 
-void Link::read() {
+void NodeConnection::read() {
   if (wire_->in.size() - wire_->in_used < kReadBytes / 2) {
     wire_->in.resize(std::max(wire_->in.size() * 2, kReadBytes));
   }
@@ -201,16 +201,16 @@ void Link::read() {
   });
 }
 
-void Link::take_replies() {
-  const std::shared_ptr<Wire> wire = wire_;
+void NodeConnection::take_replies() {
+  const std::shared_ptr<BufferedSocket> wire = wire_;
   std::string_view left(wire->in.data(), wire->in_used);
   while (!left.empty()) {
-    Parsed reply = Reply{};
-    const ReplyParser::Step step = parser_.parse(left, reply);
-    if (step == ReplyParser::Step::kMore) {
+    ParsedReply reply = Reply{};
+    const ReplyParser::ParseStatus step = parser_.parse(left, reply);
+    if (step == ReplyParser::ParseStatus::kMore) {
       break;
     }
-    if (step == ReplyParser::Step::kBroken || owed_.empty()) {
+    if (step == ReplyParser::ParseStatus::kBroken || owed_.empty()) {
       return fail("the response is not in the Redis protocol");
     }
     const RequestRef request = owed_.front();
@@ -239,12 +239,12 @@ void Link::take_replies() {
   }
 }
 
-bool Link::is_full() const {
+bool NodeConnection::is_full() const {
   const Request* const first = owed_.empty() ? nullptr : owed_.front().get();
   return first != nullptr && first->stream != nullptr && !first->stream->has_room();
 }
 
-void Link::resume() {
+void NodeConnection::resume() {
   if (is_resting_ && !is_full()) {
     is_resting_ = false;
     heard_ = now();
@@ -252,7 +252,7 @@ void Link::resume() {
   }
 }
 
-void Link::forget_connection() {
+void NodeConnection::forget_connection() {
   if (wire_ != nullptr) {
     Error ignored;
     wire_->resolver.cancel();
@@ -265,7 +265,7 @@ void Link::forget_connection() {
   is_resting_ = false;
 }
 
-void Link::fail(const std::string& problem, Code code) {
+void NodeConnection::fail(const std::string& problem, Code code) {
   forget_connection();
   rests_until_ = now() + kRest;
   std::vector<RequestRef> lost;
@@ -278,7 +278,7 @@ void Link::fail(const std::string& problem, Code code) {
     queue->clear();
   }
   owner_->on_lost(*this, std::move(lost), Status(code, host_ + ":" + port_ + ": " + problem),
-                  row_of(code).retry == Retry::kNo);
+                  row_of(code).retry == RetrySafety::kNo);
 }
 
 }  // namespace quorate::wire

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Link: a pipelined connection to one node. All requests that were added before flush() are written
-// together, and the replies arrive in the same order.
+// NodeConnection: a pipelined connection to one node. All requests that were added before flush()
+// are written together, and the replies arrive in the same order.
 //
 // A link connects when it has something to send. If the connection breaks, or a reply is
 // outstanding for too long, the link returns all its requests to its owner. The link can be used
@@ -31,14 +31,14 @@ namespace quorate::wire {
 using Time = std::chrono::steady_clock::time_point;
 [[nodiscard]] inline Time now() { return std::chrono::steady_clock::now(); }
 
-class Link;
+class NodeConnection;
 
 // The receiver for a request with many replies, such as a watch. It has a dedicated connection.
 class Stream {
  public:
   virtual ~Stream() = default;
   virtual void on_event(Reply event) = 0;
-  // Backpressure: if this returns false, the connection is not read until Core::resume().
+  // Backpressure: if this returns false, the connection is not read until ClientCore::resume().
   [[nodiscard]] virtual bool has_room() = 0;
   // Returns the command that starts the stream. After a reconnect, the returned command resumes the
   // stream where it was interrupted.
@@ -47,7 +47,7 @@ class Stream {
 
 // Request: one call of a client, including the state of its retries.
 struct Request {
-  enum class Again : uint8_t {
+  enum class RetryPolicy : uint8_t {
     kFreely,     // safe to retry: a read, or a write with an idempotency key
     kIfNotDone,  // retry only if the last attempt is known to have had no effect
   };
@@ -59,11 +59,11 @@ struct Request {
   size_t behind_id = 0;
   size_t words = 0;  // number of arguments in `bytes`; a retry needs it to add AGE
   int slot = -1;     // hash slot of its key; -1: any node
-  Again again = Again::kFreely;
+  RetryPolicy again = RetryPolicy::kFreely;
   bool writes = false;
   Time deadline;
-  UniqueFunction<void(Parsed)> done;  // called once with the result, and empty afterwards
-  std::shared_ptr<Stream> stream;     // set for a watch; `done` then reports only its end
+  UniqueFunction<void(ParsedReply)> done;  // called once with the result, and empty afterwards
+  std::shared_ptr<Stream> stream;          // set for a watch; `done` then reports only its end
   // How long the command may block at the node. No other request uses the connection meanwhile.
   std::chrono::milliseconds waits{};
   // A read timeout for this request: the connection is dropped if the node sends nothing for this
@@ -83,12 +83,12 @@ struct Request {
   bool doubtful = false;  // an earlier attempt has an unknown outcome
   Time next_try;
   Time next_probe;  // When to ping the node next, during a long blocking call.
-  std::list<std::shared_ptr<Request>>::iterator place;  // its position in Core::under_way_
-  std::shared_ptr<Link> link;                           // its dedicated connection, if any
+  std::list<std::shared_ptr<Request>>::iterator place;  // its position in ClientCore::under_way_
+  std::shared_ptr<NodeConnection> link;                 // its dedicated connection, if any
 };
 using RequestRef = std::shared_ptr<Request>;
 
-class Link : public std::enable_shared_from_this<Link> {
+class NodeConnection : public std::enable_shared_from_this<NodeConnection> {
  public:
   struct Settings {
     std::shared_ptr<boost::asio::ssl::context> tls;  // null: no TLS
@@ -96,18 +96,18 @@ class Link : public std::enable_shared_from_this<Link> {
     size_t greetings = 0;  // the number of those commands
     std::chrono::nanoseconds silence_max{};
   };
-  class Owner {
+  class ReplyHandler {
    public:
-    virtual ~Owner() = default;
-    virtual void on_reply(const RequestRef& request, Parsed reply) = 0;
+    virtual ~ReplyHandler() = default;
+    virtual void on_reply(const RequestRef& request, ParsedReply reply) = 0;
     // `refused` is true for a permanent failure, such as wrong credentials.
-    virtual void on_lost(Link& link, std::vector<RequestRef> requests, const Status& why,
+    virtual void on_lost(NodeConnection& link, std::vector<RequestRef> requests, const Status& why,
                          bool refused) = 0;
   };
 
-  // `owner` must call close() on this Link before `owner` is destroyed.
-  Link(boost::asio::io_context& loop, std::string host, std::string port, const Settings& settings,
-       Owner& owner);
+  // `owner` must call close() on this NodeConnection before `owner` is destroyed.
+  NodeConnection(boost::asio::io_context& loop, std::string host, std::string port,
+                 const Settings& settings, ReplyHandler& owner);
 
   void add(RequestRef request);
   void flush();
@@ -128,9 +128,9 @@ class Link : public std::enable_shared_from_this<Link> {
   using Error = boost::system::error_code;
 
   // A socket and its buffers. Asynchronous reads and writes share ownership of this object, so it
-  // stays valid until they complete, even if the Link has dropped the connection.
-  struct Wire {
-    explicit Wire(boost::asio::io_context& loop) : resolver(loop), socket(loop) {}
+  // stays valid until they complete, even if the NodeConnection has dropped the connection.
+  struct BufferedSocket {
+    explicit BufferedSocket(boost::asio::io_context& loop) : resolver(loop), socket(loop) {}
     boost::asio::ip::tcp::resolver resolver;
     boost::asio::ip::tcp::socket socket;
     std::optional<Stream> tls;
@@ -147,8 +147,8 @@ class Link : public std::enable_shared_from_this<Link> {
       action(wire_->socket);
     }
   }
-  // Wraps an I/O completion handler. The handler is skipped if the Link has dropped or replaced the
-  // socket since the operation began.
+  // Wraps an I/O completion handler. The handler is skipped if the NodeConnection has dropped or
+  // replaced the socket since the operation began.
   template <class Then>
   [[nodiscard]] auto guarded(Then then);
 
@@ -159,8 +159,8 @@ class Link : public std::enable_shared_from_this<Link> {
   void read();
   void take_replies();
   [[nodiscard]] bool is_full() const;
-  // Drops the connection, and hands all requests back through Owner::on_lost(). If `code` is not
-  // retryable, the failure is reported as permanent.
+  // Drops the connection, and hands all requests back through ReplyHandler::on_lost(). If `code` is
+  // not retryable, the failure is reported as permanent.
   void fail(const std::string& problem, Code code = Code::kUnavailable);
   void forget_connection();
 
@@ -168,10 +168,10 @@ class Link : public std::enable_shared_from_this<Link> {
   const std::string host_;
   const std::string port_;
   const Settings settings_;
-  Owner* owner_;
+  ReplyHandler* owner_;
   State state_ = State::kIdle;
-  std::shared_ptr<Wire> wire_;      // null while there is no connection
-  std::deque<RequestRef> waiting_;  // not written yet
+  std::shared_ptr<BufferedSocket> wire_;  // null while there is no connection
+  std::deque<RequestRef> waiting_;        // not written yet
   // The requests that have been sent and await replies, in order. A null entry is a placeholder for
   // a handshake command (AUTH or KV.USE).
   std::deque<RequestRef> owed_;

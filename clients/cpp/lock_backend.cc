@@ -16,32 +16,33 @@ bool is_forgotten(const Status& status) { return status.reason() == Reason::kFor
 // Finds out whether an acquire or upgrade (`claim`) with an unknown outcome was granted, by reading
 // the locks that the owner holds now. Locks are reentrant, so holding a lock is no proof: an
 // acquire was granted only if the hold count exceeds `item.held`, the count before the request.
-Result<Backend::Fate> Backend::fate_of(const Claim& claim, Asker asker) {
-  std::map<std::string, Owner::Hold> held;
+Result<LockBackend::AcquireOutcome> LockBackend::fate_of(const AcquireRequest& claim,
+                                                         CallerKind asker) {
+  std::map<std::string, OwnerLocks::HeldLock> held;
   for (bool more = true; more;) {
-    Result<Owner> page = read_owner(held.empty() ? "" : held.rbegin()->first, asker);
+    Result<OwnerLocks> page = read_owner(held.empty() ? "" : held.rbegin()->first, asker);
     if (page.status().code() == Code::kNotFound) {
-      return Fate();
+      return AcquireOutcome();
     }
     RETURN_IF_ERROR(page);
     if (page->ticket != 0) {
-      return Fate{.ticket = page->ticket};
+      return AcquireOutcome{.ticket = page->ticket};
     }
     more = !page->held.empty();
     held.merge(page->held);
   }
-  Fate fate;
-  for (const Item& item : claim.items) {
-    const Owner::Hold& hold = held[item.name];
+  AcquireOutcome fate;
+  for (const RequestedLock& item : claim.items) {
+    const OwnerLocks::HeldLock& hold = held[item.name];
     if (claim.is_upgrade ? !hold.is_exclusive : hold.count <= item.held) {
-      return Fate();
+      return AcquireOutcome();
     }
     fate.token = std::max(fate.token, hold.token);
   }
   return fate;
 }
 
-Status Backend::give_back(const Return& what) {
+Status LockBackend::give_back(const ReleaseRequest& what) {
   const Status status = send_back(what);
   if (!is_forgotten(status)) {
     return status;
@@ -52,7 +53,7 @@ Status Backend::give_back(const Return& what) {
   uint64_t left = 0;
   std::string after;
   for (bool more = true; more;) {
-    const Result<Owner> page = read_owner(after, Asker::kSettler);
+    const Result<OwnerLocks> page = read_owner(after, CallerKind::kSettler);
     RETURN_IF_ERROR(page);
     const auto found = page->held.find(what.name);
     if (found != page->held.end()) {
@@ -67,12 +68,12 @@ Status Backend::give_back(const Return& what) {
   return give_back({.name = what.name, .count = what.count, .kept = what.kept});
 }
 
-Result<uint64_t> Backend::resume(Claim& claim, client::LeaseClock::time_point end,
-                                 const IsOver& is_over) {
+Result<uint64_t> LockBackend::resume(AcquireRequest& claim, client::LeaseClock::time_point end,
+                                     const IsOver& is_over) {
   constexpr std::chrono::milliseconds kPause(50);
   for (;;) {
     const Duration left = Duration::nanos((end - client::LeaseClock::now()).count());
-    const Result<Fate> fate = fate_of(claim, Asker::kSession);
+    const Result<AcquireOutcome> fate = fate_of(claim, CallerKind::kSession);
     if (fate.ok() && fate->token != 0) {
       return fate->token;
     }
@@ -146,9 +147,9 @@ std::vector<LockState> states_of(const lock::LockPage& page) {
   return states;
 }
 
-Owner owner_of(const lock::OwnerDetails& details) {
-  Owner now;
-  for (const lock::Held& each : details.held) {
+OwnerLocks owner_of(const lock::OwnerDetails& details) {
+  OwnerLocks now;
+  for (const lock::HeldLock& each : details.held) {
     now.held[std::string(each.name)] = {.token = each.token.value(),
                                         .count = each.count,
                                         .is_exclusive = each.mode == lock::Mode::kExclusive};
@@ -163,15 +164,15 @@ Owner owner_of(const lock::OwnerDetails& details) {
 
 // Builds the Acquire command for `claim`. The lease duration is left unset, because the session
 // already set it when creating the lock owner.
-lock::Acquire acquire_of(const Claim& claim, const lock::OwnerRef& who) {
+lock::Acquire acquire_of(const AcquireRequest& claim, const lock::OwnerRef& who) {
   lock::Acquire acquire{.who = who, .wait = claim.wait, .ticket = lock::Ticket(claim.ticket)};
-  for (const Item& item : claim.items) {
+  for (const RequestedLock& item : claim.items) {
     acquire.items.push_back({item.name, mode_of(item.mode), item.permits, item.limit});
   }
   return acquire;
 }
 
-lock::Upgrade upgrade_of(const Claim& claim, const lock::OwnerRef& who) {
+lock::Upgrade upgrade_of(const AcquireRequest& claim, const lock::OwnerRef& who) {
   return {who, claim.items.front().name, claim.wait};
 }
 

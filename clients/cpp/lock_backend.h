@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Backend: the lock operations of one owner, for an embedded node or a remote cluster. LockSession
-// is built on this interface.
+// LockBackend: the lock operations of one owner, for an embedded node or a remote cluster.
+// LockSession is built on this interface.
 #pragma once
 
 #include <cstdint>
@@ -18,7 +18,7 @@
 
 namespace quorate::locks {
 
-struct Item {
+struct RequestedLock {
   using Mode = LockMode;
 
   std::string name;
@@ -35,19 +35,19 @@ struct Item {
 [[nodiscard]] bool is_forgotten(const Status& status);
 
 // The idempotency key of a command.
-struct Once {
+struct IdempotencyKey {
   std::string key = new_key();
   client::LeaseClock::time_point sent = {};  // when the key was first sent; zero if never
 };
 
-// Claim: a request to acquire or upgrade locks, with the idempotency key that makes it safe to
+// A request to acquire or upgrade locks, with the idempotency key that makes it safe to
 // retry.
-struct Claim {
-  std::vector<Item> items;
+struct AcquireRequest {
+  std::vector<RequestedLock> items;
   Duration wait = {};
-  bool is_upgrade = false;  // an upgrade has exactly one item
-  Once once = {.key = {}};  // the idempotency key of the newest attempt
-  uint64_t ticket = 0;      // the queued wait that this attempt continues; 0 if none
+  bool is_upgrade = false;            // an upgrade has exactly one item
+  IdempotencyKey once = {.key = {}};  // the idempotency key of the newest attempt
+  uint64_t ticket = 0;                // the queued wait that this attempt continues; 0 if none
 
   void begin(Duration the_wait, uint64_t the_ticket = 0) {
     wait = the_wait;
@@ -56,40 +56,40 @@ struct Claim {
   }
 };
 
-// Return: a request to release a lock. Its idempotency key ensures that it is applied only once.
-struct Return {
+// A request to release a lock. Its idempotency key ensures that it is applied only once.
+struct ReleaseRequest {
   std::string name;
   uint64_t count = 1;
   // The hold count that the reentrant lock should have after this release; UINT64_MAX if unknown.
   // If the idempotency key expires, comparing the actual count with this value shows whether the
   // release was applied.
   uint64_t kept = 0;
-  Once once = {.sent = client::LeaseClock::now()};
+  IdempotencyKey once = {.sent = client::LeaseClock::now()};
 };
 
 // The locks that an owner currently holds, and its queued lock request, if any.
-struct Owner {
-  struct Hold {
+struct OwnerLocks {
+  struct HeldLock {
     uint64_t token = 0;
     uint64_t count = 0;
     bool is_exclusive = false;
   };
-  std::map<std::string, Hold> held = {};  // one page, sorted by name
+  std::map<std::string, HeldLock> held = {};  // one page, sorted by name
   // The ID of the owner's queued lock request; 0 if the owner is not waiting.
   uint64_t ticket = 0;
 };
 
-// Asker identifies who makes a call, which determines the call's timeout.
+// CallerKind identifies who makes a call, which determines the call's timeout.
 // - kSession: the application.
 // - kKeeper: the background thread that renews the lease. It calls renew() and read_owner(),
 //   possibly while a kSession call is in progress.
 // - kSettler: the cleanup functions give_back() and resolve_claim(). They run on either thread, but
 //   never on both at once.
-enum class Asker : uint8_t { kSession, kKeeper, kSettler };
+enum class CallerKind : uint8_t { kSession, kKeeper, kSettler };
 
-class Backend {
+class LockBackend {
  public:
-  virtual ~Backend() = default;
+  virtual ~LockBackend() = default;
   // Returns the lease duration of this session's lock owner, or kNotFound if the owner does not
   // exist in the cluster.
   [[nodiscard]] virtual Result<Duration> lease() = 0;
@@ -101,7 +101,8 @@ class Backend {
   [[nodiscard]] virtual Result<uint64_t> renew() = 0;
   // Returns one page of the owner's locks, starting after the lock named `after`. An empty page
   // means that there are no more.
-  [[nodiscard]] virtual Result<Owner> read_owner(const std::string& after, Asker asker) = 0;
+  [[nodiscard]] virtual Result<OwnerLocks> read_owner(const std::string& after,
+                                                      CallerKind asker) = 0;
   virtual void close() = 0;
   // acquire() waits for the locks and returns the fencing token. It polls `is_over`, and gives up
   // when that returns true. The errors are:
@@ -109,15 +110,15 @@ class Backend {
   // - kUnavailable or kUnknownOutcome: no node responded, or the call gave up. The lock may still
   //   be granted, so the caller must call resolve_claim().
   using IsOver = std::function<bool()>;
-  [[nodiscard]] virtual Result<uint64_t> acquire(Claim& claim, const IsOver& is_over) = 0;
+  [[nodiscard]] virtual Result<uint64_t> acquire(AcquireRequest& claim, const IsOver& is_over) = 0;
   // Cancels a lock request whose outcome is unknown. Returns the token if the lock had already been
   // granted, and otherwise 0.
-  [[nodiscard]] virtual Result<uint64_t> resolve_claim(const Claim& claim) = 0;
+  [[nodiscard]] virtual Result<uint64_t> resolve_claim(const AcquireRequest& claim) = 0;
   [[nodiscard]] virtual Result<uint64_t> downgrade(const std::string& name) = 0;
   // Releases a lock. The call can be retried safely at any time during the lease, even after the
   // idempotency key has expired. In that case, the release counts as already applied if the
   // reentrant lock's hold count has dropped to `what.kept`.
-  [[nodiscard]] Status give_back(const Return& what);
+  [[nodiscard]] Status give_back(const ReleaseRequest& what);
 
   // info(), list() and break_lock() work like those of LockSession.
   [[nodiscard]] virtual Result<LockInfo> info(const std::string& name) = 0;
@@ -127,21 +128,21 @@ class Backend {
                                                     const std::string& owner) = 0;
 
  protected:
-  [[nodiscard]] virtual Status send_back(const Return& what) = 0;
+  [[nodiscard]] virtual Status send_back(const ReleaseRequest& what) = 0;
   // The outcome of a lock request. If the cluster has forgotten the request's idempotency key,
   // fate_of() derives the outcome from the locks that the owner holds and waits for.
-  struct Fate {
+  struct AcquireOutcome {
     uint64_t token = 0;   // 0: it was not granted
     uint64_t ticket = 0;  // the pending wait; 0 if none
   };
-  [[nodiscard]] Result<Fate> fate_of(const Claim& claim, Asker asker);
+  [[nodiscard]] Result<AcquireOutcome> fate_of(const AcquireRequest& claim, CallerKind asker);
   // Recovers a lock request whose idempotency key has expired in the cluster. Returns the fencing
   // token if the lock was granted. Otherwise returns 0 and prepares `claim` to be sent again, with
   // a new idempotency key and the remaining wait time. If the request is still queued, `claim` also
   // gets its ID (ticket), so that it keeps its place in the queue.
   //
   // Fails with kTimeout at the deadline `end`, or with kUnknownOutcome if no node has responded.
-  [[nodiscard]] Result<uint64_t> resume(Claim& claim, client::LeaseClock::time_point end,
+  [[nodiscard]] Result<uint64_t> resume(AcquireRequest& claim, client::LeaseClock::time_point end,
                                         const IsOver& is_over);
 };
 
@@ -158,42 +159,44 @@ namespace lock = service::lock;
 
 [[nodiscard]] LockInfo lock_info_of(const lock::LockDetails& details);
 [[nodiscard]] std::vector<LockState> states_of(const lock::LockPage& page);
-[[nodiscard]] Owner owner_of(const lock::OwnerDetails& details);
+[[nodiscard]] OwnerLocks owner_of(const lock::OwnerDetails& details);
 // These build the command for a lock request. The command contains views into `claim` and `who`.
-[[nodiscard]] lock::Acquire acquire_of(const Claim& claim, const lock::OwnerRef& who);
-[[nodiscard]] lock::Upgrade upgrade_of(const Claim& claim, const lock::OwnerRef& who);
+[[nodiscard]] lock::Acquire acquire_of(const AcquireRequest& claim, const lock::OwnerRef& who);
+[[nodiscard]] lock::Upgrade upgrade_of(const AcquireRequest& claim, const lock::OwnerRef& who);
 
 template <class Self>
-class VerbBackend : public Backend {
+class VerbBackend : public LockBackend {
  public:
   explicit VerbBackend(const LockSessionOptions& options)
       : domain_(options.domain), owner_(options.owner) {}
 
   Result<Duration> lease() override {
-    return send(lock::OwnerOf{who()}, [](const lock::OwnerDetails& owner) { return owner.lease; });
+    return send(lock::GetOwner{who()}, [](const lock::OwnerDetails& owner) { return owner.lease; });
   }
-  Result<Owner> read_owner(const std::string& after, Asker asker) override {
-    return send(lock::OwnerOf{who(), after}, owner_of, asker);
+  Result<OwnerLocks> read_owner(const std::string& after, CallerKind asker) override {
+    return send(lock::GetOwner{who(), after}, owner_of, asker);
   }
   Result<bool> open(Duration lease) override {
-    return send(lock::Open{who(), lease}, [](const lock::Owned& owned) { return owned.opened; });
+    return send(lock::OpenOwner{who(), lease},
+                [](const lock::OwnerLease& owned) { return owned.opened; });
   }
   Result<uint64_t> renew() override {
-    const auto broken = [](const lock::Owned& owned) { return owned.broken; };
-    return send(lock::Renew{who()}, broken, Asker::kKeeper);
+    const auto broken = [](const lock::OwnerLease& owned) { return owned.broken; };
+    return send(lock::Renew{who()}, broken, CallerKind::kKeeper);
   }
   void close() override {
-    (void)send(lock::Close{who()}, [](const lock::Closed&) { return true; });
+    (void)send(lock::CloseOwner{who()}, [](const lock::CloseResult&) { return true; });
   }
-  Result<uint64_t> resolve_claim(const Claim& claim) override {
-    const Result<Fate> fate = ask_again(claim);
+  Result<uint64_t> resolve_claim(const AcquireRequest& claim) override {
+    const Result<AcquireOutcome> fate = ask_again(claim);
     RETURN_IF_ERROR(fate);
     if (fate->ticket == 0) {
       return fate->token;
     }
     const lock::Ticket ticket(fate->ticket);
-    const auto cancelled = [](const lock::Cancelled& said) { return said.cancelled; };
-    const Result<bool> is_cancelled = send(lock::Cancel{who(), ticket}, cancelled, Asker::kSettler);
+    const auto cancelled = [](const lock::CancelResult& said) { return said.cancelled; };
+    const Result<bool> is_cancelled =
+        send(lock::Cancel{who(), ticket}, cancelled, CallerKind::kSettler);
     RETURN_IF_ERROR(is_cancelled);
     if (*is_cancelled) {
       return 0;
@@ -206,11 +209,11 @@ class VerbBackend : public Backend {
       }
       return wait.token.value();
     };
-    return send(lock::WaitOf{who()}, token, Asker::kSettler);
+    return send(lock::GetWait{who()}, token, CallerKind::kSettler);
   }
   Result<uint64_t> downgrade(const std::string& name) override {
     return send(lock::Downgrade{who(), name},
-                [](const lock::Acquired& acquired) { return acquired.token.value(); });
+                [](const lock::AcquireResult& acquired) { return acquired.token.value(); });
   }
   Result<LockInfo> info(const std::string& name) override {
     return send(lock::Info{domain_, name}, lock_info_of);
@@ -221,25 +224,26 @@ class VerbBackend : public Backend {
   }
   Result<uint64_t> break_lock(const std::string& name, const std::string& owner) override {
     return send(lock::Break{domain_, name, owner},
-                [](const lock::Broken& broken) { return broken.count; });
+                [](const lock::BreakResult& broken) { return broken.count; });
   }
 
  protected:
-  Status send_back(const Return& what) override {
-    const auto left = [](const lock::Released& released) { return released.left; };
-    return send(lock::Release{who(), what.name, what.count}, left, Asker::kSettler, what.once)
+  Status send_back(const ReleaseRequest& what) override {
+    const auto left = [](const lock::ReleaseResult& released) { return released.left; };
+    return send(lock::Release{who(), what.name, what.count}, left, CallerKind::kSettler, what.once)
         .status();
   }
   [[nodiscard]] lock::OwnerRef who() const { return {domain_, owner_}; }
   // Builds the Acquire or Upgrade command for `claim`, and returns use(command).
   template <class Use>
-  auto with_verb(const Claim& claim, Use use) const {
+  auto with_verb(const AcquireRequest& claim, Use use) const {
     return claim.is_upgrade ? use(upgrade_of(claim, who())) : use(acquire_of(claim, who()));
   }
 
  private:
   template <class V, class Take>
-  auto send(const V& verb, Take take, Asker asker = Asker::kSession, const Once& once = {})
+  auto send(const V& verb, Take take, CallerKind asker = CallerKind::kSession,
+            const IdempotencyKey& once = {})
       -> Result<std::invoke_result_t<Take, const typename V::Answer&>> {
     using T = std::invoke_result_t<Take, const typename V::Answer&>;
     return static_cast<Self&>(*this).template call<T>(verb, asker, once, take);
@@ -247,16 +251,17 @@ class VerbBackend : public Backend {
   // Finds out the state of a lock request by repeating it with the same idempotency key. With the
   // `background` flag, the cluster responds at once: with the fencing token if the lock was
   // granted, or with the request's ID (ticket) if it is still queued.
-  Result<Fate> ask_again(const Claim& claim) {
-    const auto fate_in = [](const lock::Acquired& said) {
-      return said.granted ? Fate{.token = said.token.value()} : Fate{.ticket = said.ticket.value()};
+  Result<AcquireOutcome> ask_again(const AcquireRequest& claim) {
+    const auto fate_in = [](const lock::AcquireResult& said) {
+      return said.granted ? AcquireOutcome{.token = said.token.value()}
+                          : AcquireOutcome{.ticket = said.ticket.value()};
     };
-    const Result<Fate> fate = with_verb(claim, [&](auto verb) {
+    const Result<AcquireOutcome> fate = with_verb(claim, [&](auto verb) {
       verb.background = true;
-      return send(verb, fate_in, Asker::kSettler, claim.once);
+      return send(verb, fate_in, CallerKind::kSettler, claim.once);
     });
     if (is_forgotten(fate.status())) {
-      return fate_of(claim, Asker::kSettler);
+      return fate_of(claim, CallerKind::kSettler);
     }
     return fate;
   }

@@ -172,7 +172,7 @@ void LeaderIsKilled::exclude_each_other(const Open& open, const std::string& sta
       ReadWriteLock lock(**session, "both");
       while (!stop) {
         const bool writes = number < 2;
-        const Result<Held> held = writes ? lock.write() : lock.read();
+        const Result<LockGuard> held = writes ? lock.write() : lock.read();
         ASSERT_TRUE(held.ok()) << held.status().to_string();
         torn += left != right ? 1 : 0;
         if (writes) {
@@ -216,7 +216,7 @@ TEST_F(LeaderIsKilled, a_session_fails_over_to_a_node_that_is_not_a_seed) {
   std::this_thread::sleep_for(std::chrono::milliseconds(1'100));
   ASSERT_TRUE((*session)->acquire("x").ok());
   end(1);
-  const Result<Held> held = (*session)->acquire("y", {.wait = Duration::seconds(20)});
+  const Result<LockGuard> held = (*session)->acquire("y", {.wait = Duration::seconds(20)});
   EXPECT_TRUE(held.ok()) << held.status().to_string();
 }
 
@@ -231,12 +231,12 @@ TEST_F(LeaderOfOthersIsKilled, a_lock_released_during_the_outage_is_free_afterwa
   const auto a = LockSession::open(*database_, {.lease = Duration::seconds(60), .domain = domain});
   const auto b = LockSession::open(*database_, {.lease = Duration::seconds(60), .domain = domain});
   ASSERT_TRUE(a.ok() && b.ok());
-  Result<Held> held = (*a)->acquire("x");
+  Result<LockGuard> held = (*a)->acquire("x");
   ASSERT_TRUE(held.ok()) << held.status().to_string();
   end_all();
   held->release();
   start_again();
-  const Result<Held> next = (*b)->acquire("x", {.wait = Duration::seconds(40)});
+  const Result<LockGuard> next = (*b)->acquire("x", {.wait = Duration::seconds(40)});
   EXPECT_TRUE(next.ok()) << next.status().to_string();
   EXPECT_FALSE((*a)->lost());
 }

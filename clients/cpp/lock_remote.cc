@@ -36,7 +36,7 @@ std::string new_owner() {
 }
 
 bool passes_for_call(const Status& error) {
-  return row_of(error.code()).retry != Retry::kNo && !locks::is_forgotten(error);
+  return row_of(error.code()).retry != RetrySafety::kNo && !locks::is_forgotten(error);
 }
 
 // Returns true if an acquire should be retried after this error. A timeout (the lock did not become
@@ -48,7 +48,7 @@ bool passes_for_claim(const Status& error) {
 
 class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
  public:
-  RemoteBackend(std::unique_ptr<wire::Core> core, const LockSessionOptions& session)
+  RemoteBackend(std::unique_ptr<wire::ClientCore> core, const LockSessionOptions& session)
       : VerbBackend(session),
         domain_word_(std::to_string(session.domain)),
         lease_(session.lease),
@@ -59,7 +59,7 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
   // - The node cancelled the request because the connection closed. A new request is sent with the
   //   remaining wait time.
   // - The idempotency key expired during a long wait. resume() finds out the request's state.
-  Result<uint64_t> acquire(locks::Claim& claim, const IsOver& is_over) override {
+  Result<uint64_t> acquire(locks::AcquireRequest& claim, const IsOver& is_over) override {
     const Clock::time_point end = Clock::now() + nanos(claim.wait);
     for (;;) {
       const wire::RequestRef request =
@@ -68,7 +68,7 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
       request->deadline += request->waits;
       request->passes = passes_for_claim;
       const Response response = exchange(request, is_over);
-      const auto said = client::received<lock::Acquired>(response.body);
+      const auto said = client::received<lock::AcquireResult>(response.body);
       if (said.ok()) {
         // Every grant has a fencing token, so a successful response without one is invalid.
         if (said->token.none()) {
@@ -95,18 +95,19 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
   friend VerbBackend;
 
   struct Response {
-    Result<std::shared_ptr<client::Body>> body;
+    Result<std::shared_ptr<client::ResponseBody>> body;
     bool was_cut = false;  // an earlier attempt has an unknown outcome
   };
 
   template <class T, class V, class Take>
-  Result<T> call(const V& verb, locks::Asker asker, const locks::Once& once, Take take) {
+  Result<T> call(const V& verb, locks::CallerKind asker, const locks::IdempotencyKey& once,
+                 Take take) {
     const bool is_query = V::kVerb.http.starts_with("GET");
     const wire::RequestRef request = request_of(verb, is_query ? "" : once.key);
     request->begun = once.sent;
     // Use short timeouts for renewals and cleanup calls. If a node hangs, there must still be time
     // to renew the lease at another node.
-    if (asker != locks::Asker::kSession) {
+    if (asker != locks::CallerKind::kSession) {
       request->deadline = std::min(request->deadline, wire::after(lease_ / 3));
       request->silence_max = nanos(lease_ / 6);
     }
@@ -121,7 +122,7 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
   template <class V>
   wire::RequestRef request_of(const V& verb, std::string_view key) {
     static constexpr verb::Verb kBareRoute = {.name = {}, .text = {}, .http = "POST /"};
-    const std::string body = client::call_of(kBareRoute, client::Fields(verb), {}).body;
+    const std::string body = client::call_of(kBareRoute, client::RequestFields(verb), {}).body;
     const auto request = std::make_shared<wire::Request>();
     request->deadline = wire::after(core_->timeout());
     request->passes = passes_for_call;
@@ -135,7 +136,7 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
     std::promise<Response> promise;
     std::future<Response> response = promise.get_future();
     request->done = [this, &attempted = *request,
-                     promise = std::move(promise)](wire::Parsed reply) mutable {
+                     promise = std::move(promise)](wire::ParsedReply reply) mutable {
       promise.set_value({read(std::move(reply), attempted), attempted.doubtful});
     };
     core_->submit(request);
@@ -150,7 +151,8 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
 
   // Decodes the reply to LOCK.CALL: an array of the cluster's id and the result. Returns the
   // result, and remembers the id from the first reply.
-  Result<std::shared_ptr<client::Body>> read(wire::Parsed reply, const wire::Request& attempted) {
+  Result<std::shared_ptr<client::ResponseBody>> read(wire::ParsedReply reply,
+                                                     const wire::Request& attempted) {
     if (!reply.ok()) {
       const Code code = reply.status().code();
       const std::string word = std::string(row_of(code).resp) + " ";
@@ -177,7 +179,8 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
   // The identity of the first cluster that responded; guarded by mutex_. It is sent with each later
   // call, so that nodes of any other cluster reject the session.
   std::string cluster_{kAnyCluster};
-  const std::unique_ptr<wire::Core> core_;  // declared last: its thread uses the other members
+  const std::unique_ptr<wire::ClientCore>
+      core_;  // declared last: its thread uses the other members
 };
 
 }  // namespace
@@ -186,7 +189,7 @@ Result<std::unique_ptr<LockSession>> LockSession::connect(const ClientOptions& c
                                                           LockSessionOptions options) {
   ClientOptions own = cluster;
   own.keyspace.clear();
-  Result<std::unique_ptr<wire::Core>> core = wire::Core::open(own, true);
+  Result<std::unique_ptr<wire::ClientCore>> core = wire::ClientCore::open(own, true);
   RETURN_IF_ERROR(core);
   const bool is_named = !options.owner.empty();
   if (!is_named) {

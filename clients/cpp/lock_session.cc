@@ -8,9 +8,10 @@
 
 namespace quorate {
 
-Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count, uint64_t token,
-                          const std::map<std::string, uint64_t>& own) {
-  const auto grant = std::make_shared<Held::Grant>();
+SessionGrants::Grant SessionGrants::add(const std::vector<std::string>& names, uint64_t count,
+                                        uint64_t token,
+                                        const std::map<std::string, uint64_t>& own) {
+  const auto grant = std::make_shared<LockGuard::Grant>();
   grant->count = count;
   for (const std::string& name : names) {
     const auto found = own.find(name);
@@ -21,7 +22,7 @@ Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count,
   // between. Checking that needs each lock's exact token. For several locks, `token` is only the
   // maximum, so the check is skipped unless `own` has the individual tokens.
   if (names.size() == 1 || !own.empty()) {
-    for (const Held::Grant::Lock& lock : grant->locks) {
+    for (const LockGuard::Grant::Lock& lock : grant->locks) {
       mark_older(lock);
     }
   }
@@ -32,15 +33,15 @@ Grants::Grant Grants::add(const std::vector<std::string>& names, uint64_t count,
 // Marks the session's earlier grants of a lock as lost if they have a smaller fencing token.
 // Re-acquiring a lock that is still held returns the same token, so a larger token proves that the
 // session lost the lock in between.
-void Grants::mark_older(const Held::Grant::Lock& newest) {
+void SessionGrants::mark_older(const LockGuard::Grant::Lock& newest) {
   for (const Grant& grant : grants_) {
-    for (Held::Grant::Lock& lock : grant->locks) {
+    for (LockGuard::Grant::Lock& lock : grant->locks) {
       lock.is_old |= lock.name == newest.name && lock.token < newest.token;
     }
   }
 }
 
-bool Grants::has_any(const std::vector<std::string>& names) const {
+bool SessionGrants::has_any(const std::vector<std::string>& names) const {
   const std::lock_guard guard(mutex_);
   return std::any_of(grants_.begin(), grants_.end(), [&names](const Grant& grant) {
     return std::any_of(grant->locks.begin(), grant->locks.end(), [&names](const auto& lock) {
@@ -49,11 +50,11 @@ bool Grants::has_any(const std::vector<std::string>& names) const {
   });
 }
 
-uint64_t Grants::count_of(const std::string& name) const {
+uint64_t SessionGrants::count_of(const std::string& name) const {
   const std::lock_guard guard(mutex_);
   uint64_t count = 0;
   for (const Grant& grant : grants_) {
-    for (const Held::Grant::Lock& lock : grant->locks) {
+    for (const LockGuard::Grant::Lock& lock : grant->locks) {
       const bool is_held = lock.name == name && !lock.is_broken && !lock.is_old;
       if (is_held) {
         count += grant->count;
@@ -63,36 +64,37 @@ uint64_t Grants::count_of(const std::string& name) const {
   return count;
 }
 
-void Grants::remove(const Grant& grant) {
+void SessionGrants::remove(const Grant& grant) {
   const std::lock_guard guard(mutex_);
   grants_.erase(grant);
 }
 
-uint64_t Grants::token_of(const Grant& grant) const {
+uint64_t SessionGrants::token_of(const Grant& grant) const {
   const std::lock_guard guard(mutex_);
   return grant->locks.front().token;
 }
 
-bool Grants::is_broken(const Grant& grant) const {
+bool SessionGrants::is_broken(const Grant& grant) const {
   const std::lock_guard guard(mutex_);
-  return std::any_of(grant->locks.begin(), grant->locks.end(),
-                     [](const Held::Grant::Lock& lock) { return lock.is_broken || lock.is_old; });
+  return std::any_of(
+      grant->locks.begin(), grant->locks.end(),
+      [](const LockGuard::Grant::Lock& lock) { return lock.is_broken || lock.is_old; });
 }
 
-void Grants::begin_upgrade(const std::string& name) {
+void SessionGrants::begin_upgrade(const std::string& name) {
   const std::lock_guard guard(mutex_);
   upgrading_ = name;
 }
 
-void Grants::end_upgrade() {
+void SessionGrants::end_upgrade() {
   const std::lock_guard guard(mutex_);
   upgrading_.clear();
 }
 
-void Grants::set_token(const std::string& name, uint64_t token) {
+void SessionGrants::set_token(const std::string& name, uint64_t token) {
   const std::lock_guard guard(mutex_);
   for (const Grant& grant : grants_) {
-    for (Held::Grant::Lock& lock : grant->locks) {
+    for (LockGuard::Grant::Lock& lock : grant->locks) {
       if (!lock.is_broken && !lock.is_old && lock.name == name) {
         lock.token = token;
       }
@@ -100,7 +102,7 @@ void Grants::set_token(const std::string& name, uint64_t token) {
   }
 }
 
-std::set<Grants::Grant> Grants::all() const {
+std::set<SessionGrants::Grant> SessionGrants::all() const {
   const std::lock_guard guard(mutex_);
   return grants_;
 }
@@ -108,15 +110,15 @@ std::set<Grants::Grant> Grants::all() const {
 // Compares the locks that this session believes it holds (`asked`) with the names and fencing
 // tokens that the cluster reports (`held`). Marks a lock as lost if it is missing there, or if it
 // has a larger token without being upgraded. Returns true if it found a new loss.
-bool Grants::mark_broken(const std::set<Grant>& asked,
-                         const std::map<std::string, uint64_t>& held) {
+bool SessionGrants::mark_broken(const std::set<Grant>& asked,
+                                const std::map<std::string, uint64_t>& held) {
   const std::lock_guard guard(mutex_);
   bool any = false;
   for (const Grant& grant : asked) {
     if (!grants_.contains(grant)) {
       continue;
     }
-    for (Held::Grant::Lock& lock : grant->locks) {
+    for (LockGuard::Grant::Lock& lock : grant->locks) {
       const auto found = held.find(lock.name);
       const bool is_lost =
           found == held.end() || (found->second > lock.token && lock.name != upgrading_);
@@ -168,21 +170,21 @@ bool PendingReleases::pay_all() {
   return true;
 }
 
-bool PendingReleases::pay(const locks::Return& lock) {
+bool PendingReleases::pay(const locks::ReleaseRequest& lock) {
   return is_answered(backend_.give_back(lock));
 }
 
 // Cleans up a lock request whose outcome is unknown. If the request did acquire locks, they are
 // released. If it upgraded a lock, the lock stays upgraded, and the new fencing token is recorded
 // (docs/decisions/locks.md).
-bool PendingReleases::pay(const locks::Claim& claim) {
+bool PendingReleases::pay(const locks::AcquireRequest& claim) {
   const Result<uint64_t> token = backend_.resolve_claim(claim);
   const bool is_granted = token.ok() && *token != 0;
   if (is_granted && claim.is_upgrade) {
     grants_.set_token(claim.items.front().name, *token);
   } else if (is_granted) {
-    for (const locks::Item& item : claim.items) {
-      add(locks::Return{item.name, std::max<uint64_t>(item.permits, 1), item.held});
+    for (const locks::RequestedLock& item : claim.items) {
+      add(locks::ReleaseRequest{item.name, std::max<uint64_t>(item.permits, 1), item.held});
     }
   }
   return is_answered(token.status());
@@ -290,10 +292,10 @@ void LockSession::State::keep() {
   }
 }
 
-Result<LockSession::State::Tokens> LockSession::State::tokens(locks::Asker asker) {
+Result<LockSession::State::Tokens> LockSession::State::tokens(locks::CallerKind asker) {
   Tokens tokens;
   for (bool more = true; more;) {
-    const Result<locks::Owner> page =
+    const Result<locks::OwnerLocks> page =
         backend->read_owner(tokens.empty() ? "" : tokens.rbegin()->first, asker);
     RETURN_IF_ERROR(page);
     more = !page->held.empty();
@@ -311,8 +313,8 @@ bool LockSession::State::detect_broken(uint64_t broken) {
   if (broken == broken_seen) {
     return false;
   }
-  const std::set<Grants::Grant> asked = grants.all();
-  const Result<Tokens> held = tokens(locks::Asker::kKeeper);
+  const std::set<SessionGrants::Grant> asked = grants.all();
+  const Result<Tokens> held = tokens(locks::CallerKind::kKeeper);
   if (!held.ok()) {
     return false;
   }
@@ -334,7 +336,7 @@ bool LockSession::State::pay() {
 
 // Acquires the locks of `claim`. Earlier releases that got no response are retried first, because a
 // later retry could free the lock that this call acquires.
-Result<uint64_t> LockSession::State::acquire_claim(locks::Claim claim) {
+Result<uint64_t> LockSession::State::acquire_claim(locks::AcquireRequest claim) {
   const Clock::time_point end = Clock::now() + nanos(claim.wait);
   bool is_settled = pay();
   while (!is_settled && !is_lost() && Clock::now() < end) {
@@ -342,7 +344,7 @@ Result<uint64_t> LockSession::State::acquire_claim(locks::Claim claim) {
     is_settled = pay();
     claim.wait = Duration::nanos(std::max<int64_t>((end - Clock::now()).count(), 0));
   }
-  for (locks::Item& item : claim.items) {
+  for (locks::RequestedLock& item : claim.items) {
     item.held = grants.count_of(item.name);
   }
   claim.begin(claim.wait);
@@ -382,20 +384,20 @@ bool LockSession::lost() const { return state_->is_lost(); }
 
 // ---- locks --------------------------------------------------------------------------------------
 
-Result<Held> LockSession::acquire(std::string name, LockOptions options) {
+Result<LockGuard> LockSession::acquire(std::string name, LockOptions options) {
   return acquire_many({std::move(name)}, options);
 }
 
-Result<Held> LockSession::acquire_many(std::vector<std::string> names, LockOptions options) {
+Result<LockGuard> LockSession::acquire_many(std::vector<std::string> names, LockOptions options) {
   Names all;
   (options.shared ? all.shared : all.exclusive) = std::move(names);
   return acquire_many(all, options.wait);
 }
 
-Result<Held> LockSession::acquire_many(const Names& names, Duration wait) {
+Result<LockGuard> LockSession::acquire_many(const Names& names, Duration wait) {
   std::vector<std::string> all = names.exclusive;
   all.insert(all.end(), names.shared.begin(), names.shared.end());
-  std::vector<locks::Item> items;
+  std::vector<locks::RequestedLock> items;
   for (const std::string& name : all) {
     const bool is_shared = items.size() >= names.exclusive.size();
     items.push_back({.name = name, .mode = is_shared ? LockMode::kShared : LockMode::kExclusive});
@@ -405,11 +407,12 @@ Result<Held> LockSession::acquire_many(const Names& names, Duration wait) {
   return hold(all, 1, *token);
 }
 
-Result<Held> LockSession::acquire_permits(std::string name, Permits permits, LockOptions options) {
-  const locks::Item item = {.name = name,
-                            .mode = locks::Item::Mode::kPermits,
-                            .permits = permits.count,
-                            .limit = permits.limit};
+Result<LockGuard> LockSession::acquire_permits(std::string name, Permits permits,
+                                               LockOptions options) {
+  const locks::RequestedLock item = {.name = name,
+                                     .mode = locks::RequestedLock::Mode::kPermits,
+                                     .permits = permits.count,
+                                     .limit = permits.limit};
   const Result<uint64_t> token = state_->acquire_claim({.items = {item}, .wait = options.wait});
   RETURN_IF_ERROR(token);
   return hold({std::move(name)}, permits.count, *token);
@@ -437,12 +440,12 @@ Result<uint64_t> LockSession::downgrade(const std::string& name) {
 // lock would make the owner's other writes, which use the older token, fail as stale. So if the
 // owner may already have held one of the locks, this function queries the token of each lock. If
 // the query fails, all locks get the largest token.
-Held LockSession::hold(const std::vector<std::string>& names, uint64_t count, uint64_t token) {
-  Held held;
+LockGuard LockSession::hold(const std::vector<std::string>& names, uint64_t count, uint64_t token) {
+  LockGuard held;
   held.session_ = this;
   const bool may_differ = names.size() > 1 && (state_->is_joined || state_->grants.has_any(names));
   const Result<State::Tokens> own =
-      may_differ ? state_->tokens(locks::Asker::kSession) : State::Tokens();
+      may_differ ? state_->tokens(locks::CallerKind::kSession) : State::Tokens();
   held.grant_ = state_->grants.add(names, count, token, own.ok() ? *own : State::Tokens());
   return held;
 }
@@ -450,18 +453,18 @@ Held LockSession::hold(const std::vector<std::string>& names, uint64_t count, ui
 // Releases the locks that one acquire call obtained (`grant`), except those that were lost. The
 // session may have acquired a lost lock again in the meantime, and releasing it here would undo
 // that newer acquisition.
-void LockSession::release(const std::shared_ptr<Held::Grant>& grant) {
+void LockSession::release(const std::shared_ptr<LockGuard::Grant>& grant) {
   state_->grants.remove(grant);
-  for (const Held::Grant::Lock& lock : grant->locks) {
+  for (const LockGuard::Grant::Lock& lock : grant->locks) {
     if (!lock.is_broken && !lock.is_old) {
       const uint64_t kept = state_->is_joined ? UINT64_MAX : state_->grants.count_of(lock.name);
-      state_->pending_releases.add(locks::Return{lock.name, grant->count, kept});
+      state_->pending_releases.add(locks::ReleaseRequest{lock.name, grant->count, kept});
     }
   }
   (void)state_->pay();
 }
 
-Held& Held::operator=(Held&& other) noexcept {
+LockGuard& LockGuard::operator=(LockGuard&& other) noexcept {
   if (this != &other) {
     release();
     session_ = std::exchange(other.session_, nullptr);
@@ -470,25 +473,25 @@ Held& Held::operator=(Held&& other) noexcept {
   return *this;
 }
 
-uint64_t Held::token() const {
+uint64_t LockGuard::token() const {
   if (session_ == nullptr) {
     return 0;
   }
   return session_->state_->grants.token_of(grant_);
 }
 
-Fence Held::fence() const {
+Fence LockGuard::fence() const {
   if (session_ == nullptr) {
     return Fence();
   }
   return Fence{grant_->locks.front().name, token(), session_->domain()};
 }
 
-bool Held::lost() const {
+bool LockGuard::lost() const {
   return session_ == nullptr || session_->lost() || session_->state_->grants.is_broken(grant_);
 }
 
-void Held::release() {
+void LockGuard::release() {
   if (session_ != nullptr) {
     std::exchange(session_, nullptr)->release(std::exchange(grant_, nullptr));
   }
@@ -497,7 +500,7 @@ void Held::release() {
 // ---- elections and barriers ---------------------------------------------------------------------
 
 Result<uint64_t> Election::campaign(Duration wait) {
-  Result<Held> held = session_.acquire(name_, {false, wait});
+  Result<LockGuard> held = session_.acquire(name_, {false, wait});
   RETURN_IF_ERROR(held);
   held_ = std::move(*held);
   return held_.token();
@@ -539,7 +542,7 @@ constexpr std::chrono::nanoseconds kLockPollInterval = std::chrono::milliseconds
 
 using States = std::map<std::string, LockState>;
 
-Result<States> all_of(locks::Backend& backend, const std::string& prefix) {
+Result<States> all_of(locks::LockBackend& backend, const std::string& prefix) {
   States states;
   for (bool more = true; more;) {
     Result<std::vector<LockState>> page =

@@ -23,8 +23,9 @@
 
 namespace quorate {
 
-// The locks obtained by one acquire call. The mutex of the owning Grants object guards the fields.
-struct Held::Grant {
+// The locks obtained by one acquire call. The mutex of the owning SessionGrants object guards the
+// fields.
+struct LockGuard::Grant {
   struct Lock {
     std::string name;
     uint64_t token = 0;
@@ -35,12 +36,12 @@ struct Held::Grant {
   uint64_t count = 1;       // semaphore permits; 1 for a lock
 };
 
-// Grants: the locks that a session has acquired and not released. The application's thread adds and
+// The locks that a session has acquired and not released. The application's thread adds and
 // removes them. The thread that renews the lease marks those that another client has force-released
 // (broken).
-class Grants {
+class SessionGrants {
  public:
-  using Grant = std::shared_ptr<Held::Grant>;
+  using Grant = std::shared_ptr<LockGuard::Grant>;
 
   // Records the locks of one acquire call. The cluster returns only their largest fencing token,
   // `token`. `own` can give the exact tokens of individual locks.
@@ -76,7 +77,7 @@ class Grants {
  private:
   // A lock that is acquired again gets a larger token only if it was lost in between. So this marks
   // `newest.name` as lost in every grant that has it with a smaller token.
-  void mark_older(const Held::Grant::Lock& newest);
+  void mark_older(const LockGuard::Grant::Lock& newest);
 
   mutable std::mutex mutex_;
   std::set<Grant> grants_;
@@ -91,9 +92,10 @@ class Grants {
 // acquired lock.
 class PendingReleases {
  public:
-  PendingReleases(locks::Backend& backend, Grants& grants) : backend_(backend), grants_(grants) {}
+  PendingReleases(locks::LockBackend& backend, SessionGrants& grants)
+      : backend_(backend), grants_(grants) {}
 
-  using PendingRelease = std::variant<locks::Return, locks::Claim>;
+  using PendingRelease = std::variant<locks::ReleaseRequest, locks::AcquireRequest>;
   void add(PendingRelease release);
   // Sends the pending releases until none is left or no node responds. Returns true if none is
   // left.
@@ -104,11 +106,11 @@ class PendingReleases {
  private:
   [[nodiscard]] bool pay_all();
   // These return false if no node responds.
-  [[nodiscard]] bool pay(const locks::Return& lock);
-  [[nodiscard]] bool pay(const locks::Claim& claim);
+  [[nodiscard]] bool pay(const locks::ReleaseRequest& lock);
+  [[nodiscard]] bool pay(const locks::AcquireRequest& claim);
 
-  locks::Backend& backend_;
-  Grants& grants_;
+  locks::LockBackend& backend_;
+  SessionGrants& grants_;
   std::mutex paying_;  // held while the list is processed
   std::mutex mutex_;
   std::deque<PendingRelease> owed_;  // guarded by mutex_; processed from the front
@@ -117,7 +119,7 @@ class PendingReleases {
 struct LockSession::State {
   using Clock = client::LeaseClock;
 
-  State(std::unique_ptr<locks::Backend> the_backend, LockSessionOptions the_options,
+  State(std::unique_ptr<locks::LockBackend> the_backend, LockSessionOptions the_options,
         bool the_name_is_given)
       : backend(std::move(the_backend)),
         options(std::move(the_options)),
@@ -134,21 +136,21 @@ struct LockSession::State {
   [[nodiscard]] bool detect_broken(uint64_t broken);
   // The tokens of all locks that the owner holds.
   using Tokens = std::map<std::string, uint64_t>;  // by name
-  [[nodiscard]] Result<Tokens> tokens(locks::Asker asker);
+  [[nodiscard]] Result<Tokens> tokens(locks::CallerKind asker);
   // Sends the lock releases that no node has confirmed yet. If some remain, returns false and wakes
   // the lease renewal thread to retry them.
   [[nodiscard]] bool pay();
   // Acquires or upgrades the locks that `claim` requests, and returns the fencing token.
-  [[nodiscard]] Result<uint64_t> acquire_claim(locks::Claim claim);
+  [[nodiscard]] Result<uint64_t> acquire_claim(locks::AcquireRequest claim);
   [[nodiscard]] bool is_lost() const { return lost || Clock::now() >= good_until.load(); }
 
-  std::unique_ptr<locks::Backend> backend;
+  std::unique_ptr<locks::LockBackend> backend;
   LockSessionOptions options;
   const bool is_named;  // the caller chose the name, so it may be in use
   std::atomic<Clock::time_point> good_until = Clock::time_point();
   std::atomic<bool> lost = false;
   bool is_joined = false;  // the owner was created by another session (see `join`)
-  Grants grants;
+  SessionGrants grants;
   PendingReleases pending_releases{*backend, grants};
   uint64_t broken_seen = 0;  // used only by the keeper thread
   std::mutex mutex;

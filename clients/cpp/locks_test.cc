@@ -73,7 +73,7 @@ TEST_F(RemoteLocks, a_lock_is_released_when_its_guard_is_destroyed) {
   const auto b = session();
   uint64_t token = 0;
   {
-    const Result<Held> held = a->acquire("x");
+    const Result<LockGuard> held = a->acquire("x");
     ASSERT_TRUE(held.ok()) << held.status().to_string();
     token = held->token();
     EXPECT_EQ(b->acquire("x", kNow).status().code(), Code::kPreconditionFailed);
@@ -81,7 +81,7 @@ TEST_F(RemoteLocks, a_lock_is_released_when_its_guard_is_destroyed) {
     EXPECT_EQ(*a->holder("x"), std::pair(a->owner(), token));
   }
   EXPECT_EQ(a->holder("x").status().code(), Code::kNotFound);
-  Result<Held> held = b->acquire("x", kNow);
+  Result<LockGuard> held = b->acquire("x", kNow);
   ASSERT_TRUE(held.ok());
   EXPECT_GT(held->token(), token);
   EXPECT_FALSE(held->lost());
@@ -91,12 +91,12 @@ TEST_F(RemoteLocks, a_lock_is_released_when_its_guard_is_destroyed) {
 
 TEST_F(RemoteLocks, a_release_grants_the_lock_to_the_waiter) {
   const auto a = session();
-  Result<Held> held = a->acquire("x");
+  Result<LockGuard> held = a->acquire("x");
   ASSERT_TRUE(held.ok());
   std::atomic<uint64_t> token = 0;
   std::thread waiter([&] {
     const auto b = session();
-    const Result<Held> theirs = b->acquire("x");
+    const Result<LockGuard> theirs = b->acquire("x");
     token = theirs.ok() ? theirs->token() : 0;
   });
   std::this_thread::sleep_for(std::chrono::milliseconds(100));
@@ -113,25 +113,25 @@ TEST_F(RemoteLocks, lock_recipes_provide_exclusive_and_shared_access) {
   ReadWriteLock one(*a, "rw");
   ReadWriteLock two(*b, "rw");
   {
-    const Result<Held> first = one.read();
-    const Result<Held> second = two.read();
+    const Result<LockGuard> first = one.read();
+    const Result<LockGuard> second = two.read();
     EXPECT_TRUE(first.ok() && second.ok());
     EXPECT_EQ(b->upgrade("rw", Duration()).status().code(), Code::kPreconditionFailed);
     EXPECT_FALSE(two.write(Duration()).ok());
   }
-  const Result<Held> alone = one.write(Duration());
+  const Result<LockGuard> alone = one.write(Duration());
   ASSERT_TRUE(alone.ok());
   EXPECT_EQ(*a->downgrade("rw"), alone->token());
   EXPECT_TRUE(two.read(Duration()).ok());
   const uint64_t before = alone->token();
   EXPECT_GT(*a->upgrade("rw", Duration()), before);
   Semaphore slots(*a, "slots", 3);
-  const Result<Held> permits = slots.acquire(2);
+  const Result<LockGuard> permits = slots.acquire(2);
   EXPECT_TRUE(permits.ok());
   EXPECT_FALSE(Semaphore(*b, "slots", 3).acquire(2, Duration()).ok());
   EXPECT_TRUE(Semaphore(*b, "slots", 3).acquire(1, Duration()).ok());
   EXPECT_FALSE(Semaphore(*b, "slots", 4).acquire(1, Duration::millis(200)).ok()) << "of 3";
-  const Result<Held> many = a->acquire_many({"m1", "m2"});
+  const Result<LockGuard> many = a->acquire_many({"m1", "m2"});
   ASSERT_TRUE(many.ok()) << many.status().to_string();
   EXPECT_FALSE(b->acquire_many({"m2", "m3"}, kNow).ok());
   EXPECT_TRUE(b->acquire("m3", kNow).ok());
@@ -139,9 +139,9 @@ TEST_F(RemoteLocks, lock_recipes_provide_exclusive_and_shared_access) {
 
 TEST_F(RemoteLocks, an_upgrade_updates_the_token_of_the_held_lock) {
   const auto a = session();
-  const Result<Held> outer = a->acquire("x", {.shared = true});
-  const Result<Held> other = a->acquire("y", {.shared = true});
-  const Result<Held> inner = a->acquire("x", {.shared = true});
+  const Result<LockGuard> outer = a->acquire("x", {.shared = true});
+  const Result<LockGuard> other = a->acquire("y", {.shared = true});
+  const Result<LockGuard> inner = a->acquire("x", {.shared = true});
   ASSERT_TRUE(outer.ok() && other.ok() && inner.ok());
   const uint64_t before = other->token();
   const Result<uint64_t> token = a->upgrade("x", Duration());
@@ -155,8 +155,8 @@ TEST_F(RemoteLocks, an_upgrade_updates_the_token_of_the_held_lock) {
 TEST_F(RemoteLocks, the_owner_of_a_force_released_lock_is_notified_and_keeps_its_other_locks) {
   std::atomic<int> told = 0;
   const auto a = session({.lease = Duration::seconds(6), .on_lost = [&told] { ++told; }});
-  const Result<Held> one = a->acquire("one");
-  const Result<Held> two = a->acquire("two");
+  const Result<LockGuard> one = a->acquire("one");
+  const Result<LockGuard> two = a->acquire("two");
   ASSERT_TRUE(one.ok() && two.ok());
   const auto breaks = [this](const char* name) {
     (void)client::HttpClient({.nodes = {"127.0.0.1:" + std::to_string(database_->http_port())}})
@@ -176,7 +176,7 @@ TEST_F(RemoteLocks, the_owner_of_a_force_released_lock_is_notified_and_keeps_its
   // The lock is acquired again before the session learns that it was broken. The earlier hold must
   // still be reported as lost.
   breaks("two");
-  const Result<Held> again = a->acquire("two");
+  const Result<LockGuard> again = a->acquire("two");
   ASSERT_TRUE(again.ok());
   EXPECT_EQ(wait_until_told(2), 2);
   EXPECT_TRUE(two->lost());
@@ -185,9 +185,9 @@ TEST_F(RemoteLocks, the_owner_of_a_force_released_lock_is_notified_and_keeps_its
 
 TEST_F(RemoteLocks, a_lock_keeps_its_token_when_it_is_reentered_together_with_other_locks) {
   const auto a = session();
-  const Result<Held> outer = a->acquire("one");
-  const Result<Held> other = a->acquire("two");
-  const Result<Held> several = a->acquire_many({"one", "two", "three"});
+  const Result<LockGuard> outer = a->acquire("one");
+  const Result<LockGuard> other = a->acquire("two");
+  const Result<LockGuard> several = a->acquire_many({"one", "two", "three"});
   ASSERT_TRUE(outer.ok() && other.ok() && several.ok());
   EXPECT_GT(other->token(), outer->token());
   EXPECT_EQ(several->token(), outer->token());
@@ -196,8 +196,8 @@ TEST_F(RemoteLocks, a_lock_keeps_its_token_when_it_is_reentered_together_with_ot
 TEST_F(RemoteLocks, locks_of_other_owners_can_be_inspected_and_force_released) {
   const auto a = session();
   const auto b = session();
-  Result<Held> many = b->acquire_many({.exclusive = {"team/x"}, .shared = {"team/y"}});
-  const Result<Held> permits = b->acquire_permits("team/z", {.count = 2, .limit = 3});
+  Result<LockGuard> many = b->acquire_many({.exclusive = {"team/x"}, .shared = {"team/y"}});
+  const Result<LockGuard> permits = b->acquire_permits("team/z", {.count = 2, .limit = 3});
   ASSERT_TRUE(many.ok() && permits.ok()) << many.status().to_string();
   EXPECT_TRUE(a->acquire("team/y", {.shared = true, .wait = Duration()}).ok());
   EXPECT_FALSE(a->acquire("team/x", {.shared = true, .wait = Duration()}).ok());
@@ -282,12 +282,12 @@ TEST_F(RemoteLocks, a_late_write_is_refused_by_its_fence) {
   const auto b = session();
   Fence late;
   {
-    const Result<Held> held = a->acquire("x");
+    const Result<LockGuard> held = a->acquire("x");
     ASSERT_TRUE(held.ok());
     late = held->fence();
     EXPECT_TRUE(client->set("k", "first", {.fence = &late}).wait().ok());
   }
-  const Result<Held> held = b->acquire("x");
+  const Result<LockGuard> held = b->acquire("x");
   ASSERT_TRUE(held.ok());
   const Fence newest = held->fence();
   EXPECT_TRUE(client->set("k", "second", {.fence = &newest}).wait().ok());
@@ -299,11 +299,11 @@ TEST_F(RemoteLocks, names_and_owners_are_binary_safe_and_domains_are_isolated) {
   const std::string odd("a/b\0?\xff ", 7);
   const auto a = session({.owner = odd});
   const auto b = session({.owner = odd, .domain = 7});
-  const Result<Held> held = a->acquire(odd);
+  const Result<LockGuard> held = a->acquire(odd);
   ASSERT_TRUE(held.ok()) << held.status().to_string();
   EXPECT_EQ(a->holder(odd)->first, odd);
   EXPECT_EQ(b->holder(odd).status().code(), Code::kNotFound);
-  const Result<Held> many = b->acquire_many({odd, "\xfe"});
+  const Result<LockGuard> many = b->acquire_many({odd, "\xfe"});
   EXPECT_TRUE(many.ok()) << many.status().to_string();
 }
 
@@ -311,11 +311,11 @@ TEST_F(RemoteLocks, an_owner_name_that_is_in_use_is_refused_unless_the_session_j
   const auto a = session({.owner = "worker", .lease = Duration::seconds(30)});
   EXPECT_EQ(LockSession::connect(cluster_, {.owner = "worker"}).status().code(),
             Code::kAlreadyExists);
-  const Result<Held> held = a->acquire("x");
+  const Result<LockGuard> held = a->acquire("x");
   ASSERT_TRUE(held.ok());
   {
     const auto b = session({.owner = "worker", .lease = Duration::seconds(1), .join = true});
-    const Result<Held> entered = b->acquire("x", kNow);
+    const Result<LockGuard> entered = b->acquire("x", kNow);
     ASSERT_TRUE(entered.ok()) << entered.status().to_string();
     EXPECT_EQ(entered->token(), held->token());
   }
@@ -327,7 +327,7 @@ TEST_F(RemoteLocks, an_owner_name_that_is_in_use_is_refused_unless_the_session_j
 TEST_F(RemoteLocks, a_failed_release_is_retried_when_the_cluster_is_reachable_again) {
   cluster_.timeout = Duration::millis(500);
   const auto a = session({.lease = Duration::seconds(600)});
-  Result<Held> held = a->acquire("x");
+  Result<LockGuard> held = a->acquire("x");
   ASSERT_TRUE(held.ok());
   database_.reset();
   held->release();
@@ -341,7 +341,7 @@ TEST_F(RemoteLocks, a_waiter_learns_that_its_lease_expired_while_the_cluster_is_
   cluster_.timeout = Duration::millis(500);
   const auto a = session();
   const auto b = session({.lease = Duration::seconds(2)});
-  const Result<Held> held = a->acquire("x");
+  const Result<LockGuard> held = a->acquire("x");
   ASSERT_TRUE(held.ok());
   std::thread end([this] {
     std::this_thread::sleep_for(std::chrono::milliseconds(500));
@@ -390,7 +390,7 @@ TEST_F(RemoteLocks, a_long_wait_keeps_its_place_while_its_node_lives) {
   const auto c = session();
   cluster_.silence_max = Duration::seconds(1);  // a wait may be silent for another 7 s
   const auto b = session();
-  Result<Held> held = a->acquire("x");
+  Result<LockGuard> held = a->acquire("x");
   ASSERT_TRUE(held.ok());
   const auto wait_for = [&a](uint64_t waiters) {
     while (a->info("x").value().waiter_count < waiters) {
@@ -411,7 +411,7 @@ TEST_F(RemoteLocks, a_long_wait_keeps_its_place_while_its_node_lives) {
 
 TEST_F(RemoteLocks, a_client_that_is_suspended_for_longer_than_its_lease_loses_its_locks) {
   const auto a = session({.lease = Duration::seconds(600)});
-  const Result<Held> held = a->acquire("x");
+  const Result<LockGuard> held = a->acquire("x");
   ASSERT_TRUE(held.ok());
   EXPECT_FALSE(held->lost());
   slept = 601;
@@ -422,7 +422,7 @@ TEST_F(RemoteLocks, a_session_renews_its_lease_and_expires_when_no_node_is_reach
   std::atomic<int> told = 0;
   cluster_.timeout = Duration::millis(500);
   const auto a = session({.lease = Duration::seconds(4), .on_lost = [&] { ++told; }});
-  const Result<Held> held = a->acquire("x");
+  const Result<LockGuard> held = a->acquire("x");
   std::this_thread::sleep_for(std::chrono::milliseconds(4'500));
   EXPECT_FALSE(a->lost());
   EXPECT_EQ(a->holder("x")->first, a->owner());

@@ -23,7 +23,7 @@ Result<Messages> as_messages(Reply reply) {
   const auto delivered = wire::answer_of<queue::Consume>(std::move(reply));
   RETURN_IF_ERROR(delivered);
   Messages messages;
-  for (const queue::Delivered::Delivery& each : delivered->messages) {
+  for (const queue::ConsumeResult::Delivery& each : delivered->messages) {
     if (each.receipt == queue::Receipt()) {
       return wire::not_expected({});
     }
@@ -65,7 +65,7 @@ Result<std::vector<QueuePartition>> as_partitions(Reply reply) {
     return Status(Code::kNotFound, "no such queue");
   }
   std::vector<QueuePartition> partitions;
-  for (const queue::Places::Place& each : places->partitions) {
+  for (const queue::PartitionList::PartitionInfo& each : places->partitions) {
     partitions.push_back({each.partition, each.group.value(), each.node.value(),
                           each.counts.waiting, each.counts.in_flight});
   }
@@ -74,15 +74,15 @@ Result<std::vector<QueuePartition>> as_partitions(Reply reply) {
 
 template <class V>
 std::vector<std::string> queue_words(const V& verb) {
-  return client::words_of("queue", V::kVerb, client::Fields(verb));
+  return client::words_of("queue", V::kVerb, client::RequestFields(verb));
 }
 
 wire::Words views_of(const std::vector<std::string>& words) { return {words.begin(), words.end()}; }
 
 // Sends an Ack, a Nack or an Extend with the receipts of the messages.
 template <class V>
-Pending<uint64_t> send_receipts(wire::Core& core, V verb, std::span<const QueueMessage> messages,
-                                const Fence* fence) {
+Pending<uint64_t> send_receipts(wire::ClientCore& core, V verb,
+                                std::span<const QueueMessage> messages, const Fence* fence) {
   for (const QueueMessage& message : messages) {
     const Result<queue::Receipt> receipt = queue::Receipt::parse(message.receipt);
     if (!receipt.ok()) {
@@ -96,9 +96,9 @@ Pending<uint64_t> send_receipts(wire::Core& core, V verb, std::span<const QueueM
 
 // The state of one receive() call. It first asks without waiting, over the shared connection. If
 // the queue is empty, it continues with blocking requests, each on a dedicated connection.
-class Receiving : public std::enable_shared_from_this<Receiving> {
+class ReceiveCall : public std::enable_shared_from_this<ReceiveCall> {
  public:
-  Receiving(wire::Core& core, std::string_view name, const ReceiveOptions& options)
+  ReceiveCall(wire::ClientCore& core, std::string_view name, const ReceiveOptions& options)
       : core_(core),
         key_slot_(slot_of(name)),
         words_(queue_words(queue::Consume{name, options.limit, options.lease})),
@@ -110,7 +110,7 @@ class Receiving : public std::enable_shared_from_this<Receiving> {
     request->slot = key_slot_;
     request->waits = wait;
     request->deadline = wire::after(core_.timeout()) + wait;
-    request->done = [self = shared_from_this()](wire::Parsed reply) {
+    request->done = [self = shared_from_this()](wire::ParsedReply reply) {
       if (reply.ok()) {
         self->hear(as_messages(std::move(*reply)));
       } else {
@@ -137,7 +137,7 @@ class Receiving : public std::enable_shared_from_this<Receiving> {
     ask(std::min<std::chrono::milliseconds>(left, kWaitSliceMax));
   }
 
-  wire::Core& core_;
+  wire::ClientCore& core_;
   const int key_slot_;
   const std::vector<std::string> words_;
   const Fence fence_;
@@ -161,7 +161,7 @@ Pending<uint64_t> Queue::send(std::string_view body, const SendOptions& options)
   wire::Words words = {"QUEUE.PRODUCE", name_, body};
   std::vector<std::string> own;
   if (message != queue::Produce::Message()) {  // skip the encoding if there are no options
-    own = client::words_of("queue", queue::Produce::kVerb, client::Fields(message));
+    own = client::words_of("queue", queue::Produce::kVerb, client::RequestFields(message));
     words.insert(words.end(), own.begin() + 1, own.end());
   }
   return wire::write_of(*client_.core_, words, {name_, options.fence}, wire::as_number<uint64_t>);
@@ -175,7 +175,7 @@ Pending<std::vector<uint64_t>> Queue::send_many(const std::vector<std::string>& 
 }
 
 Pending<Messages> Queue::receive(const ReceiveOptions& options) {
-  const auto receiving = std::make_shared<Receiving>(*client_.core_, name_, options);
+  const auto receiving = std::make_shared<ReceiveCall>(*client_.core_, name_, options);
   receiving->ask({});
   return Pending<Messages>(receiving->slot);
 }

@@ -49,12 +49,12 @@ Status status_of_error(std::string_view text) {
   return Status(code, std::string(reason == Reason::kNone ? text : text.substr(0, open)), reason);
 }
 
-ReplyParser::Step ReplyParser::parse(std::string_view& bytes, Parsed& out) {
+ReplyParser::ParseStatus ReplyParser::parse(std::string_view& bytes, ParsedReply& out) {
   while (true) {
-    Parsed one = Reply{};
+    ParsedReply one = Reply{};
     const size_t depth = open_.size();
-    const Step step = value(bytes, one);
-    if (step != Step::kReply) {
+    const ParseStatus step = value(bytes, one);
+    if (step != ParseStatus::kReply) {
       return step;
     }
     if (open_.size() > depth) {
@@ -65,9 +65,9 @@ ReplyParser::Step ReplyParser::parse(std::string_view& bytes, Parsed& out) {
     while (true) {
       if (open_.empty()) {
         out = std::move(one);
-        return Step::kReply;
+        return ParseStatus::kReply;
       }
-      Open& around = open_.back();
+      OpenArray& around = open_.back();
       if (one.ok()) {
         around.array.items.push_back(std::move(*one));
       } else {
@@ -83,13 +83,13 @@ ReplyParser::Step ReplyParser::parse(std::string_view& bytes, Parsed& out) {
   }
 }
 
-ReplyParser::Step ReplyParser::value(std::string_view& bytes, Parsed& out) {
+ReplyParser::ParseStatus ReplyParser::value(std::string_view& bytes, ParsedReply& out) {
   const size_t line = bytes.find(kEnd);
   if (line == std::string_view::npos) {
-    return bytes.size() > kLineBytesMax ? Step::kBroken : Step::kMore;
+    return bytes.size() > kLineBytesMax ? ParseStatus::kBroken : ParseStatus::kMore;
   }
   if (line == 0) {
-    return Step::kBroken;
+    return ParseStatus::kBroken;
   }
   const std::string_view rest = bytes.substr(1, line - 1);
   switch (bytes.front()) {
@@ -98,7 +98,7 @@ ReplyParser::Step ReplyParser::value(std::string_view& bytes, Parsed& out) {
     case ':': {
       const std::optional<int64_t> number = number_of(rest);
       if (!number.has_value()) {
-        return Step::kBroken;
+        return ParseStatus::kBroken;
       }
       Reply reply;
       reply.kind = Reply::Kind::kInteger;
@@ -108,58 +108,58 @@ ReplyParser::Step ReplyParser::value(std::string_view& bytes, Parsed& out) {
     }
     case '$': return text(bytes, rest, line, out);
     case '*': {
-      const Step step = array(rest, out);
-      if (step == Step::kReply) {
+      const ParseStatus step = array(rest, out);
+      if (step == ParseStatus::kReply) {
         bytes.remove_prefix(line + kEnd.size());
       }
       return step;
     }
-    default: return Step::kBroken;
+    default: return ParseStatus::kBroken;
   }
   bytes.remove_prefix(line + kEnd.size());
-  return Step::kReply;
+  return ParseStatus::kReply;
 }
 
-ReplyParser::Step ReplyParser::text(std::string_view& bytes, std::string_view number, size_t line,
-                                    Parsed& out) {
+ReplyParser::ParseStatus ReplyParser::text(std::string_view& bytes, std::string_view number,
+                                           size_t line, ParsedReply& out) {
   const std::optional<int64_t> size = number_of(number);
   if (!size.has_value() || *size < -1 || *size > static_cast<int64_t>(kTextBytesMax)) {
-    return Step::kBroken;
+    return ParseStatus::kBroken;
   }
   const size_t begin = line + kEnd.size();
   if (*size == -1) {
     out = Reply{};
     bytes.remove_prefix(begin);
-    return Step::kReply;
+    return ParseStatus::kReply;
   }
   const size_t length = static_cast<size_t>(*size);
   if (bytes.size() < begin + length + kEnd.size()) {
-    return Step::kMore;
+    return ParseStatus::kMore;
   }
   if (bytes.substr(begin + length, kEnd.size()) != kEnd) {
-    return Step::kBroken;
+    return ParseStatus::kBroken;
   }
   out = text_reply(bytes.substr(begin, length));
   bytes.remove_prefix(begin + length + kEnd.size());
-  return Step::kReply;
+  return ParseStatus::kReply;
 }
 
-ReplyParser::Step ReplyParser::array(std::string_view number, Parsed& out) {
+ReplyParser::ParseStatus ReplyParser::array(std::string_view number, ParsedReply& out) {
   const std::optional<int64_t> size = number_of(number);
   if (!size.has_value() || *size < -1 || *size > static_cast<int64_t>(kItemsMax)) {
-    return Step::kBroken;
+    return ParseStatus::kBroken;
   }
   Reply reply;
   reply.kind = *size == -1 ? Reply::Kind::kNull : Reply::Kind::kArray;
   if (*size <= 0) {
     out = std::move(reply);
-    return Step::kReply;
+    return ParseStatus::kReply;
   }
   if (open_.size() == kDepthMax) {
-    return Step::kBroken;
+    return ParseStatus::kBroken;
   }
   open_.push_back({std::move(reply), static_cast<size_t>(*size)});
-  return Step::kReply;
+  return ParseStatus::kReply;
 }
 
 void append_command(const std::vector<std::string_view>& words, std::string& out) {

@@ -14,11 +14,11 @@ namespace quorate::wire {
 
 // An error reply becomes a Status. Its first word selects the code; unknown words, including those
 // of Redis's own errors, map to invalid_argument.
-using Parsed = Result<Reply>;
+using ParsedReply = Result<Reply>;
 
 class ReplyParser {
  public:
-  enum class Step : uint8_t { kMore, kReply, kBroken };
+  enum class ParseStatus : uint8_t { kMore, kReply, kBroken };
 
   static constexpr size_t kTextBytesMax = 64u << 20;
   static constexpr size_t kItemsMax = 4u << 20;
@@ -28,20 +28,20 @@ class ReplyParser {
   // Consumes one reply from the front of `bytes`. On kReply, `out` has it. On kMore, the rest of
   // `bytes` must be passed again with more data appended. On kBroken, the data is malformed and the
   // connection must be closed.
-  [[nodiscard]] Step parse(std::string_view& bytes, Parsed& out);
+  [[nodiscard]] ParseStatus parse(std::string_view& bytes, ParsedReply& out);
 
  private:
-  struct Open {
+  struct OpenArray {
     Reply array;
     size_t left;
   };
 
-  [[nodiscard]] Step value(std::string_view& bytes, Parsed& out);
-  [[nodiscard]] Step text(std::string_view& bytes, std::string_view number, size_t line,
-                          Parsed& out);
-  [[nodiscard]] Step array(std::string_view number, Parsed& out);
+  [[nodiscard]] ParseStatus value(std::string_view& bytes, ParsedReply& out);
+  [[nodiscard]] ParseStatus text(std::string_view& bytes, std::string_view number, size_t line,
+                                 ParsedReply& out);
+  [[nodiscard]] ParseStatus array(std::string_view number, ParsedReply& out);
 
-  std::vector<Open> open_;  // incomplete arrays, the innermost last
+  std::vector<OpenArray> open_;  // incomplete arrays, the innermost last
 };
 
 [[nodiscard]] Status status_of_error(std::string_view text);

@@ -40,12 +40,12 @@ std::string parse(std::string_view bytes, size_t piece) {
     held += bytes.substr(at, piece);
     std::string_view left = held;
     while (true) {
-      Parsed out = Reply{};
-      const ReplyParser::Step step = parser.parse(left, out);
-      if (step == ReplyParser::Step::kBroken) {
+      ParsedReply out = Reply{};
+      const ReplyParser::ParseStatus step = parser.parse(left, out);
+      if (step == ReplyParser::ParseStatus::kBroken) {
         return shown + "broken";
       }
-      if (step == ReplyParser::Step::kMore) {
+      if (step == ReplyParser::ParseStatus::kMore) {
         break;
       }
       shown += (out.ok() ? show(*out) : out.status().to_string()) + ";";

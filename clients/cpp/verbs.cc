@@ -26,14 +26,15 @@ void fill_tree(const Reply& reply, boost::json::value& tree) {
 
 }  // namespace
 
-Result<std::shared_ptr<client::Body>> body_of(const verb::Verb& verb, const Result<Reply>& reply) {
+Result<std::shared_ptr<client::ResponseBody>> body_of(const verb::Verb& verb,
+                                                      const Result<Reply>& reply) {
   RETURN_IF_ERROR(reply);
   if (reply->kind == Reply::Kind::kNull) {
     return Status(Code::kNotFound, "not found");
   }
   // Use an arena allocator: a batch of messages has thousands of values, which are all freed
   // together.
-  const auto body = std::make_shared<client::Body>(client::Body{
+  const auto body = std::make_shared<client::ResponseBody>(client::ResponseBody{
       boost::json::value(boost::json::make_shared_resource<boost::json::monotonic_resource>())});
   fill_tree(*reply, verb.reply.empty() ? body->tree : body->tree.emplace_object()[verb.reply]);
   return body;

@@ -15,27 +15,26 @@ namespace quorate::wire {
 
 // Converts a Redis reply to the JSON tree from which a typed result is decoded. A null reply
 // becomes not_found.
-[[nodiscard]] Result<std::shared_ptr<client::Body>> body_of(const verb::Verb& verb,
-                                                            const Result<Reply>& reply);
+[[nodiscard]] Result<std::shared_ptr<client::ResponseBody>> body_of(const verb::Verb& verb,
+                                                                    const Result<Reply>& reply);
 
-template <verb::Declared V>
-[[nodiscard]] client::Answered<V> answer_of(const Result<Reply>& reply) {
+template <verb::DeclaredVerb V>
+[[nodiscard]] client::ResponseOrError<V> answer_of(const Result<Reply>& reply) {
   return client::received<client::AnswerOf<V>>(body_of(V::kVerb, reply));
 }
 
-// Asked: a command or query that has been sent, and whose result is pending. Like
+// A command or query that has been sent, and whose result is pending. Like
 // Client::command(), it is retried only if it is known not to have been executed.
-template <verb::Declared V>
-class Asked {
+template <verb::DeclaredVerb V>
+class PendingCall {
  public:
   // `wait` is how long the node may block if it has nothing to return.
-  Asked(Client& client, std::string_view service, const V& verb, Duration wait = {})
-      : reply_(
-            client.command(with(client::words_of(service, V::kVerb, client::Fields(verb)), wait))) {
-  }
+  PendingCall(Client& client, std::string_view service, const V& verb, Duration wait = {})
+      : reply_(client.command(
+            with(client::words_of(service, V::kVerb, client::RequestFields(verb)), wait))) {}
 
   [[nodiscard]] bool ready() const { return reply_.ready(); }
-  [[nodiscard]] client::Answered<V> wait() { return answer_of<V>(reply_.wait()); }
+  [[nodiscard]] client::ResponseOrError<V> wait() { return answer_of<V>(reply_.wait()); }
 
  private:
   static std::vector<std::string> with(std::vector<std::string> words, Duration wait) {

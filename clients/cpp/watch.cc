@@ -88,7 +88,8 @@ class RemoteWatch final : public Watch::State, public wire::Stream {
   }
 
   // ---- on any thread ----------------------------------------------------------------------------
-  void begin(wire::Core& core, const std::shared_ptr<RemoteWatch>& self, wire::RequestRef request) {
+  void begin(wire::ClientCore& core, const std::shared_ptr<RemoteWatch>& self,
+             wire::RequestRef request) {
     self_ = self;
     core_ = &core;
     request_ = std::move(request);
@@ -113,8 +114,8 @@ class RemoteWatch final : public Watch::State, public wire::Stream {
   std::weak_ptr<RemoteWatch> self_;
   Begun begun_;  // null once the watch has started
 
-  std::mutex mutex_;            // guards the members below
-  wire::Core* core_ = nullptr;  // null once the watch has ended
+  std::mutex mutex_;                  // guards the members below
+  wire::ClientCore* core_ = nullptr;  // null once the watch has ended
   wire::RequestRef request_;
 };
 
@@ -127,7 +128,7 @@ Pending<std::unique_ptr<Watch>> Client::watch(std::string_view prefix, std::stri
   request->slot = core_->slot_of_all(prefix);
   request->deadline = wire::after(core_->timeout());
   request->stream = state;
-  request->done = [state](const wire::Parsed& end) { state->end(end.status()); };
+  request->done = [state](const wire::ParsedReply& end) { state->end(end.status()); };
   state->begin(*core_, state, request);
   core_->submit(request);
   return Pending<std::unique_ptr<Watch>>(std::move(begun));

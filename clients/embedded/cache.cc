@@ -14,7 +14,7 @@ namespace cached = service::cache;
 
 namespace {
 
-uint64_t count_of(const cached::Counted& answer) { return answer.count; }
+uint64_t count_of(const cached::CountResult& answer) { return answer.count; }
 
 }  // namespace
 
@@ -22,7 +22,7 @@ struct Cache::State {
   std::shared_ptr<Host> host;
   std::string name;
   cached::Region region;
-  coherence::Front& memory;
+  coherence::CacheFront& memory;
 
   // Runs the cache request on the node's thread and waits for the result. `take(answer)` converts
   // the result on that thread, while its string views are still valid.
@@ -32,7 +32,7 @@ struct Cache::State {
     host->post([&] {
       host->assembly().services().of<service::cache::Verbs>().call(
           verb, options,
-          [&promise, &take](const Result<typename V::Answer>& answer, const state::Origin&) {
+          [&promise, &take](const Result<typename V::Answer>& answer, const state::AnswerOrigin&) {
             if (answer.ok()) {
               promise.set_value(Result<T>(take(*answer)));
             } else {
@@ -71,9 +71,9 @@ Result<Cache::Value> Cache::get(std::string_view key) {
   std::string value;
   // The fast path: a local cache hit is served on this thread, without involving the node's thread.
   switch (cached::peek(state_->memory, state_->region, key, scratch, value)) {
-    case cached::Peeked::kFound: return Value(std::move(value));
-    case cached::Peeked::kAbsent: return Value();
-    case cached::Peeked::kNothing: break;
+    case cached::PeekResult::kFound: return Value(std::move(value));
+    case cached::PeekResult::kAbsent: return Value();
+    case cached::PeekResult::kNothing: break;
   }
   Result<Value> found = state_->ask<Value>(
       cached::Get{state_->name, key}, {},
@@ -88,12 +88,12 @@ Result<uint64_t> Cache::put(std::string_view key, std::string_view value,
                             const CacheOptions& options) {
   return state_->ask<uint64_t>(cached::Put{state_->name, key, value, options.ttl},
                                {.timeout = options.timeout},
-                               [](const cached::Written& written) { return written.version; });
+                               [](const cached::PutResult& written) { return written.version; });
 }
 
 Result<bool> Cache::remove(std::string_view key) {
   return state_->ask<bool>(cached::Delete{state_->name, {key}}, {},
-                           [](const cached::Counted& removed) { return removed.count != 0; });
+                           [](const cached::CountResult& removed) { return removed.count != 0; });
 }
 
 Result<std::optional<CacheEntry>> Cache::get_entry(std::string_view key) {
@@ -112,7 +112,7 @@ Result<bool> Cache::cas(std::string_view key, std::string_view value, uint64_t v
                         const CacheOptions& options) {
   return state_->ask<bool>(cached::Cas{state_->name, key, value, version, options.ttl},
                            {.timeout = options.timeout},
-                           [](const cached::Swapped& answer) { return answer.swapped; });
+                           [](const cached::CasResult& answer) { return answer.swapped; });
 }
 
 // ---- many keys ----------------------------------------------------------------------------------
@@ -173,7 +173,7 @@ Result<std::vector<CacheUsage>> Cache::stats() {
 Result<std::string> Cache::get_or_load(std::string_view key,
                                        const std::function<Result<std::string>()>& load,
                                        const CacheOptions& options) {
-  struct Loaded {
+  struct LoadedValue {
     Value value;
     uint64_t number = 0;
   };
@@ -189,11 +189,11 @@ Result<std::string> Cache::get_or_load(std::string_view key,
     }
     // Request a lease for loading the key, so that only one client in the cluster loads it. If
     // another client has the lease, this call waits for that client's value.
-    const Result<Loaded> right = state_->ask<Loaded>(
+    const Result<LoadedValue> right = state_->ask<LoadedValue>(
         cached::Load{state_->name, key, options.lease}, {.until = deadline},
-        [](const cached::Loaded& answer) {
-          return Loaded{answer.found ? Value(std::string(answer.value)) : Value(),
-                        answer.load.value()};
+        [](const cached::LoadResult& answer) {
+          return LoadedValue{answer.found ? Value(std::string(answer.value)) : Value(),
+                             answer.load.value()};
         });
     RETURN_IF_ERROR(right);
     if (right->value.has_value()) {
@@ -204,9 +204,10 @@ Result<std::string> Cache::get_or_load(std::string_view key,
     }
     Result<std::string> value = load();
     RETURN_IF_ERROR(value);
-    const Result<uint64_t> stored = state_->ask<uint64_t>(
-        cached::Store{state_->name, key, *value, cached::LoadNumber(right->number), options.ttl},
-        {}, [](const cached::Written& written) { return written.version; });
+    const Result<uint64_t> stored =
+        state_->ask<uint64_t>(cached::CompleteLoad{state_->name, key, *value,
+                                                   cached::LoadNumber(right->number), options.ttl},
+                              {}, [](const cached::PutResult& written) { return written.version; });
     if (stored.status().code() != Code::kPreconditionFailed) {
       if (!stored.ok()) {
         return stored.status();

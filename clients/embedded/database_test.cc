@@ -71,7 +71,7 @@ TEST_F(Embedded, the_loop_takes_many_writes_without_a_thread_switch_each) {
       kv::Put put;
       put.key = key;
       put.value = "v";
-      api.write(put, {}, [&](const Result<kv::Written>& written, const state::Origin&) {
+      api.write(put, {}, [&](const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
         EXPECT_TRUE(written.ok());
         if (--left == 0) {
           all.set_value();

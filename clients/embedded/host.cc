@@ -49,13 +49,13 @@ class LocalWatch final : public Watch::State {
   UniqueFunction<void()> wake_;
 };
 
-class Sink final : public kv::Watches::Sink {
+class LocalWatchSink final : public kv::Watches::Sink {
  public:
-  Sink(std::shared_ptr<LocalWatch> watch, LocalWatches::Done done)
+  LocalWatchSink(std::shared_ptr<LocalWatch> watch, LocalWatches::Done done)
       : watch_(std::move(watch)), done_(std::move(done)) {}
   // Notifies the application that the node has stopped. A watch that has already ended keeps its
   // earlier status.
-  ~Sink() override {
+  ~LocalWatchSink() override {
     watch_->set_wake(nullptr);
     if (!watch_->has_left()) {
       watch_->end_with(Status(Code::kUnavailable, "the node has stopped"));
@@ -116,12 +116,12 @@ class Sink final : public kv::Watches::Sink {
 void LocalWatches::start(kv::KeyspaceId keyspace, const std::string& prefix,
                          const std::string& after, Done done) {
   const auto cursor = after.empty() ? std::nullopt : std::optional<std::string_view>(after);
-  Result<kv::Watches::Spec> spec = watches_.admit(nullptr, keyspace, prefix, cursor);
+  Result<kv::Watches::WatchSpec> spec = watches_.admit(nullptr, keyspace, prefix, cursor);
   if (!spec.ok()) {
     return done(spec.status());
   }
   const auto watch = std::make_shared<LocalWatch>(after, loop_);
-  watches_.start(std::move(*spec), std::make_shared<Sink>(watch, std::move(done)));
+  watches_.start(std::move(*spec), std::make_shared<LocalWatchSink>(watch, std::move(done)));
 }
 
 Host::Host(server::Config config, Sink sink)
@@ -143,10 +143,11 @@ Result<std::shared_ptr<Host>> Host::start(server::Config config, Sink sink, bool
 // All objects of the node are created, used and destroyed on this thread.
 void Host::run(bool http, std::promise<Status> opened) {
   os::ignore_broken_pipes();
-  server::Assembly::Options options;
+  server::NodeRuntime::Options options;
   options.http = http;
   options.shared_cache = &line_lock_;
-  Result<std::unique_ptr<server::Assembly>> made = server::Assembly::open(config_, log_, options);
+  Result<std::unique_ptr<server::NodeRuntime>> made =
+      server::NodeRuntime::open(config_, log_, options);
   if (!made.ok()) {
     opened.set_value(made.status());
     return;

@@ -37,7 +37,7 @@ class LocalWatches {
   LocalWatches(kv::Api& api, os::Loop& loop)
       : loop_(loop),
         watches_(api),
-        timer_(watches_.loop(), loop.clock(), loop, listener::WaitTimer::Pace::kYielding) {}
+        timer_(watches_.loop(), loop.clock(), loop, listener::WaitTimer::PollMode::kYielding) {}
 
   // Starts a watch after the cursor `after`, or from now on if that is empty.
   void start(kv::KeyspaceId keyspace, const std::string& prefix, const std::string& after,
@@ -67,7 +67,7 @@ class Host {
 
   // Returns the node's components. Any thread may access the port numbers and the event loop.
   // Everything else must be used only on the node's thread.
-  [[nodiscard]] server::Assembly& assembly() { return *assembly_; }
+  [[nodiscard]] server::NodeRuntime& assembly() { return *assembly_; }
   [[nodiscard]] LocalWatches& watches() { return *watches_; }
 
  private:
@@ -76,7 +76,7 @@ class Host {
 
   // Protects the node's cache, which application threads read directly on a cache hit. They hold
   // the lock only for one lookup.
-  class LineLock final : public coherence::Exclusion {
+  class LineLock final : public coherence::CacheMutex {
    public:
     void begin() override { mutex_.lock(); }
     void end() override { mutex_.unlock(); }
@@ -89,7 +89,8 @@ class Host {
   const os::Clock clock_;
   const server::Log log_;
   LineLock line_lock_;
-  server::Assembly* assembly_ = nullptr;  // assembly_ and watches_ are owned by run(), on thread_
+  server::NodeRuntime* assembly_ =
+      nullptr;  // assembly_ and watches_ are owned by run(), on thread_
   LocalWatches* watches_ = nullptr;
   std::thread thread_;
 };
@@ -134,7 +135,8 @@ struct Database::State {
 // `make(answer, origin)`, and passes the converted value to `done`.
 template <class T, class Make>
 auto told(Database::Done<T> done, Make make) {
-  return [done = std::move(done), make](const auto& answer, const state::Origin& origin) mutable {
+  return [done = std::move(done), make](const auto& answer,
+                                        const state::AnswerOrigin& origin) mutable {
     if (answer.ok()) {
       done(Result<T>(make(*answer, origin)));
     } else {

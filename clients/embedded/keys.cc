@@ -46,22 +46,22 @@ kv::ReadOptions read_options(const GetOptions& options) {
   return read;
 }
 
-kv::Lifetime lifetime_of(const PutOptions& options) {
+kv::Expiration lifetime_of(const PutOptions& options) {
   if (options.keep_ttl) {
-    return kv::Lifetime::keep();
+    return kv::Expiration::keep();
   }
   if (options.ttl == Duration()) {
-    return kv::Lifetime();
+    return kv::Expiration();
   }
-  return kv::Lifetime::lasting(options.ttl);
+  return kv::Expiration::lasting(options.ttl);
 }
 
-// Converts a TTL to a kv::Lifetime. A TTL of zero or less expires the key at once.
-kv::Lifetime lifetime_of(Duration ttl) {
+// Converts a TTL to a kv::Expiration. A TTL of zero or less expires the key at once.
+kv::Expiration lifetime_of(Duration ttl) {
   if (ttl <= Duration()) {
-    return kv::Lifetime::until(Stamp::from_micros(0));
+    return kv::Expiration::until(Stamp::from_micros(0));
   }
-  return kv::Lifetime::lasting(ttl);
+  return kv::Expiration::lasting(ttl);
 }
 
 // Returns invalid_argument if more than one condition is set.
@@ -90,7 +90,7 @@ Result<kv::Condition> condition_of(const PutOptions& options) {
   return condition;
 }
 
-Entry entry_of(const kv::Item& item, const state::Origin& origin) {
+Entry entry_of(const kv::Item& item, const state::AnswerOrigin& origin) {
   return {std::string(item.value),
           item.version,
           item.modified.value(),
@@ -112,20 +112,22 @@ std::pair<Database::Done<T>, std::future<Result<T>>> promised() {
           std::move(future)};
 }
 
-constexpr auto kAny = [](const auto& answer, const state::Origin&) { return answer.count > 0; };
-constexpr auto kCount = [](const auto& answer, const state::Origin&) { return answer.count; };
+constexpr auto kAny = [](const auto& answer, const state::AnswerOrigin&) {
+  return answer.count > 0;
+};
+constexpr auto kCount = [](const auto& answer, const state::AnswerOrigin&) { return answer.count; };
 
 // Converts the result of a touch: a missing key is `false`, not an error.
 auto told_touched(Database::Done<bool> done) {
-  return
-      [done = std::move(done)](const Result<kv::Touched>& touched, const state::Origin&) mutable {
-        const bool is_answer = touched.ok() || touched.status().code() == Code::kNotFound;
-        if (is_answer) {
-          done(Result<bool>(touched.ok() && touched->count > 0));
-        } else {
-          done(Result<bool>(touched.status()));
-        }
-      };
+  return [done = std::move(done)](const Result<kv::TouchResult>& touched,
+                                  const state::AnswerOrigin&) mutable {
+    const bool is_answer = touched.ok() || touched.status().code() == Code::kNotFound;
+    if (is_answer) {
+      done(Result<bool>(touched.ok() && touched->count > 0));
+    } else {
+      done(Result<bool>(touched.status()));
+    }
+  };
 }
 
 std::vector<std::string_view> views_of(const Database::Keys& keys) {
@@ -137,31 +139,32 @@ std::vector<std::string_view> views_of(const Database::Keys& keys) {
 // ---- one key ------------------------------------------------------------------------------------
 
 void Database::put_async(std::string key, std::string value, PutOptions options,
-                         Done<Written> done) {
-  state_->run<Written>(
-      std::move(done),
-      [key = std::move(key), value = std::move(value), options = std::move(options)](
-          kv::Api& api, kv::KeyspaceId keyspace, Done<Written> tell) {
-        const Result<kv::Condition> condition = condition_of(options);
-        if (!condition.ok()) {
-          tell(condition.status());
-          return;
-        }
-        api.write(kv::Put{keyspace, key, value, lifetime_of(options), *condition},
-                  write_options(options),
-                  told<Written>(std::move(tell), [](const kv::Written& it, const state::Origin&) {
-                    return Written{it.version, it.revision.value()};
-                  }));
-      });
+                         Done<WriteResult> done) {
+  state_->run<WriteResult>(std::move(done), [key = std::move(key), value = std::move(value),
+                                             options = std::move(options)](kv::Api& api,
+                                                                           kv::KeyspaceId keyspace,
+                                                                           Done<WriteResult> tell) {
+    const Result<kv::Condition> condition = condition_of(options);
+    if (!condition.ok()) {
+      tell(condition.status());
+      return;
+    }
+    api.write(
+        kv::Put{keyspace, key, value, lifetime_of(options), *condition}, write_options(options),
+        told<WriteResult>(std::move(tell), [](const kv::PutResult& it, const state::AnswerOrigin&) {
+          return WriteResult{it.version, it.revision.value()};
+        }));
+  });
 }
 
 void Database::get_async(std::string key, GetOptions options, Done<Entry> done) {
   state_->run<Entry>(std::move(done), [key = std::move(key), options](
                                           kv::Api& api, kv::KeyspaceId keyspace, Done<Entry> tell) {
     api.get({keyspace, key}, read_options(options),
-            told<Entry>(std::move(tell), [](const kv::Found& found, const state::Origin& origin) {
-              return entry_of(found.item, origin);
-            }));
+            told<Entry>(std::move(tell),
+                        [](const kv::GetResult& found, const state::AnswerOrigin& origin) {
+                          return entry_of(found.item, origin);
+                        }));
   });
 }
 
@@ -200,26 +203,28 @@ Result<bool> Database::persist(std::string key, WriteOptions options) {
 
 void Database::increment_async(std::string key, int64_t by, WriteOptions options,
                                Done<int64_t> done) {
-  state_->run<int64_t>(
-      std::move(done), [key = std::move(key), by, options = std::move(options)](
-                           kv::Api& api, kv::KeyspaceId keyspace, Done<int64_t> tell) {
-        api.write(kv::Increment{keyspace, key, by}, write_options(options),
-                  told<int64_t>(std::move(tell), [](const kv::Counted& it, const state::Origin&) {
-                    return it.value;
-                  }));
-      });
+  state_->run<int64_t>(std::move(done), [key = std::move(key), by, options = std::move(options)](
+                                            kv::Api& api, kv::KeyspaceId keyspace,
+                                            Done<int64_t> tell) {
+    api.write(kv::Increment{keyspace, key, by}, write_options(options),
+              told<int64_t>(std::move(tell), [](const kv::IncrementResult& it,
+                                                const state::AnswerOrigin&) { return it.value; }));
+  });
 }
 
 void Database::rate_limit_async(std::string name, RateLimit limit, WriteOptions options,
-                                Done<Rated> done) {
-  state_->run<Rated>(std::move(done), [name = std::move(name), limit, options = std::move(options)](
-                                          kv::Api& api, kv::KeyspaceId keyspace, Done<Rated> tell) {
-    api.write(kv::RateLimit{keyspace, name, limit.burst, limit.tokens, limit.period, limit.cost},
-              write_options(options),
-              told<Rated>(std::move(tell), [](const kv::Rated& it, const state::Origin&) {
-                return Rated{it.allowed, it.tokens_left, it.retry_after};
-              }));
-  });
+                                Done<RateLimitResult> done) {
+  state_->run<RateLimitResult>(
+      std::move(done), [name = std::move(name), limit, options = std::move(options)](
+                           kv::Api& api, kv::KeyspaceId keyspace, Done<RateLimitResult> tell) {
+        api.write(
+            kv::RateLimit{keyspace, name, limit.burst, limit.tokens, limit.period, limit.cost},
+            write_options(options),
+            told<RateLimitResult>(
+                std::move(tell), [](const kv::RateLimitResult& it, const state::AnswerOrigin&) {
+                  return RateLimitResult{it.allowed, it.tokens_left, it.retry_after};
+                }));
+      });
 }
 
 // ---- many keys ----------------------------------------------------------------------------------
@@ -243,19 +248,20 @@ void Database::put_many_async(Pairs pairs, PutOptions options, Done<uint64_t> do
 }
 
 void Database::get_many_async(Keys keys, GetOptions options, Done<Entries> done) {
-  state_->run<Entries>(std::move(done), [keys = std::move(keys), options](kv::Api& api,
-                                                                          kv::KeyspaceId keyspace,
-                                                                          Done<Entries> tell) {
-    api.get_many(
-        {keyspace, views_of(keys)}, read_options(options),
-        told<Entries>(std::move(tell), [](const kv::Items& found, const state::Origin& origin) {
-          Entries entries;
-          for (const kv::Item& item : found.items) {
-            entries.push_back(item.found() ? std::optional(entry_of(item, origin)) : std::nullopt);
-          }
-          return entries;
-        }));
-  });
+  state_->run<Entries>(
+      std::move(done),
+      [keys = std::move(keys), options](kv::Api& api, kv::KeyspaceId keyspace, Done<Entries> tell) {
+        api.get_many({keyspace, views_of(keys)}, read_options(options),
+                     told<Entries>(std::move(tell), [](const kv::GetManyResult& found,
+                                                       const state::AnswerOrigin& origin) {
+                       Entries entries;
+                       for (const kv::Item& item : found.items) {
+                         entries.push_back(item.found() ? std::optional(entry_of(item, origin))
+                                                        : std::nullopt);
+                       }
+                       return entries;
+                     }));
+      });
 }
 
 Result<uint64_t> Database::remove_many(Keys keys, WriteOptions options) {
@@ -274,9 +280,9 @@ Result<uint64_t> Database::touch_many(Keys keys, Duration ttl, WriteOptions opti
 
 // ---- futures and blocking calls -----------------------------------------------------------------
 
-std::future<Result<Written>> Database::put_future(std::string key, std::string value,
-                                                  PutOptions options) {
-  auto [done, future] = promised<Written>();
+std::future<Result<WriteResult>> Database::put_future(std::string key, std::string value,
+                                                      PutOptions options) {
+  auto [done, future] = promised<WriteResult>();
   put_async(std::move(key), std::move(value), std::move(options), std::move(done));
   return std::move(future);
 }
@@ -287,7 +293,7 @@ std::future<Result<Entry>> Database::get_future(std::string key, GetOptions opti
   return std::move(future);
 }
 
-Result<Written> Database::put(std::string key, std::string value, PutOptions options) {
+Result<WriteResult> Database::put(std::string key, std::string value, PutOptions options) {
   return put_future(std::move(key), std::move(value), std::move(options)).get();
 }
 
@@ -313,8 +319,9 @@ Result<int64_t> Database::increment(std::string key, int64_t by, WriteOptions op
   return future.get();
 }
 
-Result<Rated> Database::rate_limit(std::string name, RateLimit limit, WriteOptions options) {
-  auto [done, future] = promised<Rated>();
+Result<RateLimitResult> Database::rate_limit(std::string name, RateLimit limit,
+                                             WriteOptions options) {
+  auto [done, future] = promised<RateLimitResult>();
   rate_limit_async(std::move(name), limit, std::move(options), std::move(done));
   return future.get();
 }
@@ -331,8 +338,8 @@ Result<Entries> Database::get_many(Keys keys, GetOptions options) {
   return future.get();
 }
 
-Result<TxnDone> Database::txn(Txn txn, WriteOptions options) {
-  auto [done, future] = promised<TxnDone>();
+Result<TxnResult> Database::txn(Txn txn, WriteOptions options) {
+  auto [done, future] = promised<TxnResult>();
   txn_async(std::move(txn), std::move(options), std::move(done));
   return future.get();
 }
@@ -349,7 +356,7 @@ KeyspaceInfo info_of(const kv::Keyspace& keyspace) {
           keyspace.settings.compress_above};
 }
 
-kv::Keyspaces::Wishes wishes_of(const KeyspaceOptions& options) {
+kv::Keyspaces::SettingsUpdate wishes_of(const KeyspaceOptions& options) {
   return {options.keys_max, options.bytes_max, options.compress_above};
 }
 
@@ -370,7 +377,9 @@ Result<KeyspaceInfo> info_of(const Result<kv::Keyspace>& keyspace) {
   return info_of(*keyspace);
 }
 
-constexpr auto kChanged = [](const kv::Settled& it, const state::Origin&) { return it.steps > 0; };
+constexpr auto kChanged = [](const kv::AdminResult& it, const state::AnswerOrigin&) {
+  return it.steps > 0;
+};
 
 }  // namespace
 
@@ -391,16 +400,16 @@ Result<Page> Database::scan(ScanOptions options, GetOptions how) {
     range = kv::range_behind(range, options.after, options.backwards, behind);
   }
   return state_->ask<Page>([&](kv::Api& api, kv::KeyspaceId keyspace, Done<Page> done) {
-    api.scan({keyspace, range, options.backwards, !options.keys_only, options.limit},
-             read_options(how),
-             told<Page>(std::move(done), [](const kv::Page& it, const state::Origin& origin) {
-               Page page;
-               page.resume = it.resume;
-               for (const kv::Item& item : it.items) {
-                 page.items.push_back({std::string(item.key), entry_of(item, origin)});
-               }
-               return page;
-             }));
+    api.scan(
+        {keyspace, range, options.backwards, !options.keys_only, options.limit}, read_options(how),
+        told<Page>(std::move(done), [](const kv::ScanPage& it, const state::AnswerOrigin& origin) {
+          Page page;
+          page.resume = it.resume;
+          for (const kv::Item& item : it.items) {
+            page.items.push_back({std::string(item.key), entry_of(item, origin)});
+          }
+          return page;
+        }));
   });
 }
 
@@ -418,14 +427,15 @@ Result<Page> Database::find(std::string index, FindOptions options, GetOptions h
               .with_values = !options.keys_only,
               .limit = options.limit},
              read_options(how),
-             told<Page>(std::move(done), [](const kv::Hits& it, const state::Origin& origin) {
-               Page page;
-               page.resume = it.resume;
-               for (const kv::Hit& hit : it.hits) {
-                 page.items.push_back({std::string(hit.key()), entry_of(hit.item, origin)});
-               }
-               return page;
-             }));
+             told<Page>(
+                 std::move(done), [](const kv::FindResult& it, const state::AnswerOrigin& origin) {
+                   Page page;
+                   page.resume = it.resume;
+                   for (const kv::IndexHit& hit : it.hits) {
+                     page.items.push_back({std::string(hit.key()), entry_of(hit.item, origin)});
+                   }
+                   return page;
+                 }));
   });
 }
 
@@ -446,15 +456,16 @@ Result<bool> Database::drop_index(std::string index) {
 Result<std::vector<IndexInfo>> Database::indexes() {
   using Infos = std::vector<IndexInfo>;
   return state_->ask<Infos>([](kv::Api& api, kv::KeyspaceId keyspace, Done<Infos> done) {
-    api.indexes({keyspace}, {},
-                told<Infos>(std::move(done), [](const kv::IndexList& list, const state::Origin&) {
-                  Infos infos;
-                  for (const kv::IndexList::Index& it : list.indexes) {
-                    infos.push_back({std::string(it.name), std::string(it.path), it.unique,
-                                     std::string(kv::name_of(it.stage)), it.entries});
-                  }
-                  return infos;
-                }));
+    api.indexes(
+        {keyspace}, {},
+        told<Infos>(std::move(done), [](const kv::IndexList& list, const state::AnswerOrigin&) {
+          Infos infos;
+          for (const kv::IndexList::Index& it : list.indexes) {
+            infos.push_back({std::string(it.name), std::string(it.path), it.unique,
+                             std::string(kv::name_of(it.stage)), it.entries});
+          }
+          return infos;
+        }));
   });
 }
 
@@ -516,18 +527,18 @@ Result<std::vector<KeyspaceInfo>> Database::keyspaces() {
 // writer. So Database and Client support the same commands in a transaction
 // (docs/decisions/redis.md).
 
-using resp::TxnWords;
+using resp::TxnArguments;
 
 namespace {
 
-Result<TxnDone> done_of(const kv::Ran& ran) {
+Result<TxnResult> done_of(const kv::BatchResult& ran) {
   std::string bytes;
   resp::Reply reply(bytes, 2);
-  TxnWords::write(ran, reply);
+  TxnArguments::write(ran, reply);
   wire::ReplyParser parser;
-  wire::Parsed parsed = Reply{};
+  wire::ParsedReply parsed = Reply{};
   std::string_view rest = bytes;
-  const bool is_whole = parser.parse(rest, parsed) == wire::ReplyParser::Step::kReply;
+  const bool is_whole = parser.parse(rest, parsed) == wire::ReplyParser::ParseStatus::kReply;
   ASSERT(is_whole && rest.empty(),
          "the transaction's result must encode as exactly one RESP reply");
   if (!parsed.ok()) {
@@ -537,9 +548,10 @@ Result<TxnDone> done_of(const kv::Ran& ran) {
 }
 
 // Returns the slot of the first key, or an error if the keys are in different groups.
-Result<uint16_t> slot_of_keys(const kv::Api& api, kv::KeyspaceId keyspace, const TxnWords& words) {
+Result<uint16_t> slot_of_keys(const kv::Api& api, kv::KeyspaceId keyspace,
+                              const TxnArguments& words) {
   redis::KeyUses uses;
-  for (const TxnWords::Step& step : words.steps()) {
+  for (const TxnArguments::TxnCommand& step : words.steps()) {
     step.command->add_keys(step.arguments, uses);
   }
   const uint16_t slot = uses.empty() ? 0 : slot_of(uses.front().key);
@@ -554,13 +566,13 @@ Result<uint16_t> slot_of_keys(const kv::Api& api, kv::KeyspaceId keyspace, const
 
 }  // namespace
 
-void Database::txn_async(Txn txn, WriteOptions options, Done<TxnDone> done) {
-  state_->run<TxnDone>(
+void Database::txn_async(Txn txn, WriteOptions options, Done<TxnResult> done) {
+  state_->run<TxnResult>(
       std::move(done), [txn = std::move(txn), options = std::move(options)](
-                           kv::Api& api, kv::KeyspaceId keyspace, Done<TxnDone> tell) {
+                           kv::Api& api, kv::KeyspaceId keyspace, Done<TxnResult> tell) {
         wire::Command command = {"KV.TXN"};
         command.add(txn);
-        TxnWords words;
+        TxnArguments words;
         const std::string error = words.read(resp::Arguments(command.words()).subspan(1));
         const Result<uint16_t> slot = slot_of_keys(api, keyspace, words);
         if (!error.empty() || !slot.ok()) {
@@ -571,16 +583,17 @@ void Database::txn_async(Txn txn, WriteOptions options, Done<TxnDone> done) {
           }
           return;
         }
-        kv::Run run = words.run();
+        kv::RedisBatch run = words.run();
         run.keyspace = kv::parent_keyspace(keyspace);
         run.db = kv::db_of(keyspace);
         run.access = api.access_of(nullptr, keyspace, *slot, false);
         api.run(api.group_of_slot(keyspace, *slot), run, write_options(options),
-                [tell = std::move(tell)](const Result<kv::Ran>& ran, const state::Origin&) mutable {
+                [tell = std::move(tell)](const Result<kv::BatchResult>& ran,
+                                         const state::AnswerOrigin&) mutable {
                   if (ran.ok()) {
                     tell(done_of(*ran));
                   } else {
-                    tell(Result<TxnDone>(ran.status()));
+                    tell(Result<TxnResult>(ran.status()));
                   }
                 });
       });

@@ -43,7 +43,7 @@ class EmbeddedKeys : public ::testing::Test {
 
 TEST_F(EmbeddedKeys, a_write_can_be_conditional_on_an_earlier_read) {
   EXPECT_EQ(database_->put("k", "1", {.if_present = true}).status().code(), Code::kNotFound);
-  const Result<Written> put = database_->put("k", "1", {.if_absent = true});
+  const Result<WriteResult> put = database_->put("k", "1", {.if_absent = true});
   ASSERT_TRUE(put.ok()) << put.status().to_string();
   EXPECT_EQ(code_of({.if_value = "2"}), Code::kPreconditionFailed);
   EXPECT_EQ(code_of({.if_revision = put->revision + 1}), Code::kPreconditionFailed);
@@ -109,13 +109,13 @@ TEST_F(EmbeddedKeys, a_transaction_accepts_the_same_commands_as_the_remote_clien
   const Txn book = {.compares = {{.key = "{u7}seat"}},
                     .then = {{"SET", "{u7}seat", "12A", "EX", "100"}, {"INCR", "{u7}sold"}},
                     .otherwise = {{"GET", "{u7}seat"}, {"LPOP", "{u7}none"}}};
-  const Result<TxnDone> booked = database_->txn(book);
+  const Result<TxnResult> booked = database_->txn(book);
   ASSERT_TRUE(booked.ok()) << booked.status().to_string();
   EXPECT_TRUE(booked->held);
   ASSERT_EQ(booked->answers.size(), 2u);
   EXPECT_EQ(booked->answers[0].text, "OK");
   EXPECT_EQ(booked->answers[1].integer, 1);
-  const Result<TxnDone> again = database_->txn(book);
+  const Result<TxnResult> again = database_->txn(book);
   EXPECT_FALSE(again->held);
   EXPECT_EQ(again->answers[0].text, "12A");
   EXPECT_EQ(again->answers[1].kind, Reply::Kind::kNull);

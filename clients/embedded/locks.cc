@@ -43,7 +43,7 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
 
   // While the group has no leader, the request is retried with the same idempotency key until the
   // wait time is over.
-  Result<uint64_t> acquire(locks::Claim& claim, const IsOver& is_over) override {
+  Result<uint64_t> acquire(locks::AcquireRequest& claim, const IsOver& is_over) override {
     const Clock::time_point end = Clock::now() + nanos(claim.wait);
     bool is_repeated = false;
     for (;;) {
@@ -74,9 +74,10 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
   // short timeout, because they may come from the thread that renews the lease. If that thread were
   // blocked for long, the lease would expire.
   template <class T, class V, class Take>
-  Result<T> call(const V& verb, locks::Asker asker, const locks::Once& once, Take take) {
+  Result<T> call(const V& verb, locks::CallerKind asker, const locks::IdempotencyKey& once,
+                 Take take) {
     verb::CallOptions options;
-    if (asker == locks::Asker::kSettler) {
+    if (asker == locks::CallerKind::kSettler) {
       options.timeout = timeout_;
     }
     if constexpr (!lock::Api::kIsQuery<V>) {
@@ -84,14 +85,15 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
     }
     std::promise<Result<T>> promise;
     database_.run_with_locks([&](lock::Api& api) {
-      api.call(verb, options,
-               [&promise, take](const Result<typename V::Answer>& answer, const state::Origin&) {
-                 if (answer.ok()) {
-                   promise.set_value(Result<T>(take(*answer)));
-                 } else {
-                   promise.set_value(answer.status());
-                 }
-               });
+      api.call(
+          verb, options,
+          [&promise, take](const Result<typename V::Answer>& answer, const state::AnswerOrigin&) {
+            if (answer.ok()) {
+              promise.set_value(Result<T>(take(*answer)));
+            } else {
+              promise.set_value(answer.status());
+            }
+          });
     });
     return promise.get_future().get();
   }
@@ -99,7 +101,7 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
   // Returns the idempotency key. A retry also carries the time since the first attempt, so that the
   // cluster can reject a retry whose key may have expired. The call's timeout is added to that age,
   // because the command may take that much longer to be applied.
-  static state::CommandKey key_of(const locks::Once& once, bool is_repeated) {
+  static state::CommandKey key_of(const locks::IdempotencyKey& once, bool is_repeated) {
     const auto key = state::CommandKey::of(once.key);
     const Duration age = Duration::nanos((Clock::now() - once.sent).count());
     if (is_repeated) {
@@ -110,14 +112,16 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
 
   // This function may give up and return before its callback runs. The promise is therefore in a
   // shared_ptr, which the callback keeps alive.
-  Result<uint64_t> wait_for(const locks::Claim& claim, bool is_repeated, const IsOver& is_over) {
+  Result<uint64_t> wait_for(const locks::AcquireRequest& claim, bool is_repeated,
+                            const IsOver& is_over) {
     const auto promise = std::make_shared<std::promise<Result<uint64_t>>>();
     std::future<Result<uint64_t>> token = promise->get_future();
     std::promise<uint64_t> begun;
     database_.run_with_locks([&](lock::Api& api) {
       const verb::CallOptions options = {.timeout = kTimeout,
                                          .key = key_of(claim.once, is_repeated)};
-      const auto done = [promise](const Result<lock::Acquired>& acquired, const state::Origin&) {
+      const auto done = [promise](const Result<lock::AcquireResult>& acquired,
+                                  const state::AnswerOrigin&) {
         if (acquired.ok()) {
           promise->set_value(acquired->token.value());
         } else {

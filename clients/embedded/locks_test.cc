@@ -44,7 +44,7 @@ TEST_F(EmbeddedLocks, an_owner_name_that_is_in_use_is_refused_unless_the_session
   const auto a = session({.owner = "worker"});
   EXPECT_EQ(LockSession::open(*database_, {.owner = "worker"}).status().code(),
             Code::kAlreadyExists);
-  const Result<Held> held = a->acquire("x");
+  const Result<LockGuard> held = a->acquire("x");
   { EXPECT_TRUE(session({.owner = "worker", .join = true})->acquire("x", kNow).ok()); }
   EXPECT_EQ(a->holder("x")->first, "worker");
 }
@@ -54,7 +54,7 @@ TEST_F(EmbeddedLocks, a_lock_is_released_when_its_guard_is_destroyed) {
   const auto b = session();
   uint64_t token = 0;
   {
-    const Result<Held> held = a->acquire("x");
+    const Result<LockGuard> held = a->acquire("x");
     ASSERT_TRUE(held.ok()) << held.status().to_string();
     token = held->token();
     EXPECT_EQ(b->acquire("x", kNow).status().code(), Code::kPreconditionFailed);
@@ -62,7 +62,7 @@ TEST_F(EmbeddedLocks, a_lock_is_released_when_its_guard_is_destroyed) {
     EXPECT_EQ(a->holder("x")->first, a->owner());
   }
   EXPECT_EQ(a->holder("x").status().code(), Code::kNotFound);
-  const Result<Held> held = b->acquire("x", kNow);
+  const Result<LockGuard> held = b->acquire("x", kNow);
   ASSERT_TRUE(held.ok());
   EXPECT_GT(held->token(), token);
 }
@@ -72,12 +72,12 @@ TEST_F(EmbeddedLocks, a_write_under_a_fence_is_refused_once_a_later_holder_has_w
   const auto b = session();
   Fence late;
   {
-    const Result<Held> held = a->acquire("x");
+    const Result<LockGuard> held = a->acquire("x");
     ASSERT_TRUE(held.ok());
     late = held->fence();
     EXPECT_TRUE(database_->put("k", "first", {.fence = late}).ok());
   }
-  const Result<Held> held = b->acquire("x");
+  const Result<LockGuard> held = b->acquire("x");
   ASSERT_TRUE(held.ok());
   EXPECT_TRUE(database_->put("k", "again", {.fence = late}).ok()) << "nobody else has written";
   EXPECT_TRUE(database_->put("k", "second", {.fence = held->fence()}).ok());
@@ -102,7 +102,7 @@ TEST_F(EmbeddedLocks, a_semaphore_grants_no_more_permits_than_its_limit) {
   Semaphore one(*a, "slots", 3);
   Semaphore two(*b, "slots", 3);
   {
-    const Result<Held> held = one.acquire(2);
+    const Result<LockGuard> held = one.acquire(2);
     ASSERT_TRUE(held.ok());
     EXPECT_EQ(two.acquire(2, Duration()).status().code(), Code::kPreconditionFailed);
     EXPECT_EQ(two.acquire(2, Duration::millis(50)).status().code(), Code::kTimeout);
@@ -140,16 +140,16 @@ TEST_F(EmbeddedLocks, lock_recipes_provide_exclusive_and_shared_access) {
   const auto b = session();
   ReadWriteLock one(*a, "rw");
   ReadWriteLock two(*b, "rw");
-  const Result<Held> first = one.read();
-  const Result<Held> second = two.read();
+  const Result<LockGuard> first = one.read();
+  const Result<LockGuard> second = two.read();
   EXPECT_TRUE(first.ok() && second.ok());
   EXPECT_EQ(b->upgrade("rw", Duration()).status().code(), Code::kPreconditionFailed);
   EXPECT_FALSE(two.write(Duration()).ok());
   EXPECT_TRUE(a->acquire_permits("s", {2, 3}).ok()) << "and given back at once";
-  const Result<Held> permits = a->acquire_permits("s", {2, 3});
+  const Result<LockGuard> permits = a->acquire_permits("s", {2, 3});
   EXPECT_FALSE(b->acquire_permits("s", {2, 3}, kNow).ok());
   EXPECT_TRUE(b->acquire_permits("s", {1, 3}, kNow).ok());
-  const Result<Held> many = a->acquire_many({"m1", "m2"});
+  const Result<LockGuard> many = a->acquire_many({"m1", "m2"});
   EXPECT_FALSE(b->acquire_many({"m2", "m3"}, kNow).ok());
   EXPECT_TRUE(b->acquire("m3", kNow).ok());
   Election election(*a, "leader");
@@ -163,7 +163,7 @@ TEST_F(EmbeddedLocks, lock_recipes_provide_exclusive_and_shared_access) {
 TEST_F(EmbeddedLocks, locks_of_other_owners_can_be_inspected_and_force_released) {
   const auto a = session();
   const auto b = session();
-  const Result<Held> held = b->acquire_many({.exclusive = {"team/x"}, .shared = {"team/y"}});
+  const Result<LockGuard> held = b->acquire_many({.exclusive = {"team/x"}, .shared = {"team/y"}});
   ASSERT_TRUE(held.ok()) << held.status().to_string();
   const Result<std::vector<LockState>> found = a->list("team/");
   ASSERT_TRUE(found.ok() && found->size() == 2) << found.status().to_string();
@@ -188,14 +188,14 @@ TEST_F(EmbeddedLocks, locks_of_other_owners_can_be_inspected_and_force_released)
 TEST_F(EmbeddedLocks, a_session_renews_its_lease_and_ends_with_its_owner) {
   std::atomic<int> told = 0;
   const auto a = session({.owner = "a", .lease = Duration::seconds(3), .on_lost = [&] { ++told; }});
-  const Result<Held> held = a->acquire("x");
+  const Result<LockGuard> held = a->acquire("x");
   std::this_thread::sleep_for(std::chrono::milliseconds(3'500));
   EXPECT_FALSE(a->lost());
   EXPECT_EQ(a->holder("x")->first, "a");
   std::promise<void> closed;
   database_->run_with_locks([&closed](service::lock::Api& api) {
-    api.call(service::lock::Close{{{}, "a"}}, {},
-             [&closed](const auto&, const state::Origin&) { closed.set_value(); });
+    api.call(service::lock::CloseOwner{{{}, "a"}}, {},
+             [&closed](const auto&, const state::AnswerOrigin&) { closed.set_value(); });
   });
   closed.get_future().get();
   for (int tries = 0; tries < 3'000 && !a->lost(); ++tries) {

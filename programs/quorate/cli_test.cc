@@ -14,12 +14,13 @@ namespace quorate::cli {
 namespace {
 
 struct Said {
-  Exit exit = Exit::kDone;
+  ExitCode exit = ExitCode::kDone;
   std::string out;
   std::string error;
 };
 
-Said say(Exit (*run)(const std::vector<std::string>&, Io&), const std::vector<std::string>& words) {
+Said say(ExitCode (*run)(const std::vector<std::string>&, Io&),
+         const std::vector<std::string>& words) {
   Said said;
   Io io;
   io.out = [&said](std::string_view text) { said.out += text; };
@@ -81,7 +82,7 @@ TEST(arguments, a_duration_has_a_unit_or_defaults_to_seconds) {
 }
 
 TEST(arguments, a_duration_outside_its_limits_is_refused) {
-  const SpanLimits limits = {.min = Duration::millis(1), .max = Duration::seconds(86'400)};
+  const DurationLimits limits = {.min = Duration::millis(1), .max = Duration::seconds(86'400)};
   EXPECT_TRUE(parse_span("1ms", "--lease", limits).ok());
   EXPECT_TRUE(parse_span("24h", "--lease", limits).ok());
   EXPECT_EQ(parse_span("0s", "--lease", limits).status().message(),
@@ -91,7 +92,7 @@ TEST(arguments, a_duration_outside_its_limits_is_refused) {
 }
 
 struct UsageRow {
-  Exit (*run)(const std::vector<std::string>&, Io&);
+  ExitCode (*run)(const std::vector<std::string>&, Io&);
   std::vector<std::string> words;
   const char* error;
 };
@@ -155,7 +156,7 @@ TEST(commands, a_usage_error_points_to_the_help) {
   };
   for (const UsageRow& row : rows) {
     const Said said = say(row.run, row.words);
-    EXPECT_EQ(said.exit, Exit::kUsage);
+    EXPECT_EQ(said.exit, ExitCode::kUsage);
     EXPECT_NE(said.error.find(row.error), std::string::npos) << said.error;
     EXPECT_EQ(said.out, "");
   }
@@ -172,35 +173,35 @@ TEST(commands, items_under_one_condition_must_fit_into_one_request) {
   file.close();
   const Said said = say(kv_main, {"put-many", "--if-all-absent", "--file", path, "--node",
                                   "127.0.0.1:1", "--timeout", "100ms"});
-  EXPECT_EQ(said.exit, Exit::kUsage);
+  EXPECT_EQ(said.exit, ExitCode::kUsage);
   EXPECT_NE(said.error.find("only the first 10000 of 10001 items fit"), std::string::npos)
       << said.error;
 }
 
 TEST(commands, the_error_for_a_missing_file_names_the_file) {
   const Said said = say(kv_main, {"put", "k", "-f", "/nonexistent"});
-  EXPECT_EQ(said.exit, Exit::kRefused);
+  EXPECT_EQ(said.exit, ExitCode::kRefused);
   EXPECT_NE(said.error.find("cannot read /nonexistent"), std::string::npos) << said.error;
 }
 
 struct FileRow {
-  Exit (*run)(const std::vector<std::string>&, Io&);
+  ExitCode (*run)(const std::vector<std::string>&, Io&);
   std::vector<std::string> words;
-  Exit exit;
+  ExitCode exit;
 };
 
 TEST(commands, a_directory_given_as_a_file_is_refused_before_any_request_is_sent) {
   const std::string directory = ::testing::TempDir();
   const FileRow rows[] = {
-      {kv_main, {"put", "k", "--file", directory}, Exit::kRefused},
-      {kv_main, {"txn", "-f", directory}, Exit::kRefused},
-      {kv_main, {"put-many", "--file", directory}, Exit::kRefused},
-      {kv_main, {"import", directory}, Exit::kRefused},
-      {kv_main, {"export", directory}, Exit::kRefused},
-      {backup_main, {directory}, Exit::kRefused},
-      {kv_main, {"get", "k", "--token", "@" + directory}, Exit::kUsage},
-      {kv_main, {"get", "k", "--tls-authority", directory}, Exit::kUsage},
-      {kv_main, {"get", "k", "--tls", "--tls-key", directory}, Exit::kUsage},
+      {kv_main, {"put", "k", "--file", directory}, ExitCode::kRefused},
+      {kv_main, {"txn", "-f", directory}, ExitCode::kRefused},
+      {kv_main, {"put-many", "--file", directory}, ExitCode::kRefused},
+      {kv_main, {"import", directory}, ExitCode::kRefused},
+      {kv_main, {"export", directory}, ExitCode::kRefused},
+      {backup_main, {directory}, ExitCode::kRefused},
+      {kv_main, {"get", "k", "--token", "@" + directory}, ExitCode::kUsage},
+      {kv_main, {"get", "k", "--tls-authority", directory}, ExitCode::kUsage},
+      {kv_main, {"get", "k", "--tls", "--tls-key", directory}, ExitCode::kUsage},
   };
   for (const FileRow& row : rows) {
     std::vector<std::string> words = row.words;
@@ -253,7 +254,7 @@ TEST(completion, scripts_know_every_command_and_flag) {
 
 TEST(commands, an_unreachable_cluster_is_reported_as_unavailable) {
   const Said said = say(kv_main, {"put", "k", "v", "--node", "127.0.0.1:1", "--timeout", "1"});
-  EXPECT_EQ(said.exit, Exit::kUnavailable) << "nothing was sent, so nothing can have been done";
+  EXPECT_EQ(said.exit, ExitCode::kUnavailable) << "nothing was sent, so nothing can have been done";
   EXPECT_NE(said.error.find("cannot connect"), std::string::npos) << said.error;
   const Said json = say(kv_main, {"get", "k", "--node", "127.0.0.1:1", "--timeout", "1", "--json"});
   EXPECT_NE(json.out.find("{\"error\":{\"code\":\"unavailable\""), std::string::npos) << json.out;
@@ -262,7 +263,7 @@ TEST(commands, an_unreachable_cluster_is_reported_as_unavailable) {
 TEST(commands, every_command_in_the_overview_has_a_help_page) {
   for (const auto run : {kv_main, keyspace_main, cluster_main}) {
     const Said overview = say(run, {"help"});
-    EXPECT_EQ(overview.exit, Exit::kDone);
+    EXPECT_EQ(overview.exit, ExitCode::kDone);
     size_t pages = 0;
     for (size_t at = overview.out.find("\n  "); at != std::string::npos;
          at = overview.out.find("\n  ", at + 1)) {
@@ -281,10 +282,10 @@ TEST(commands, every_command_in_the_overview_has_a_help_page) {
 }
 
 TEST(commands, each_status_code_maps_to_an_exit_code) {
-  EXPECT_EQ(exit_of(Code::kOk), Exit::kDone);
-  EXPECT_EQ(exit_of(Code::kNotFound), Exit::kRefused);
-  EXPECT_EQ(exit_of(Code::kUnavailable), Exit::kUnavailable);
-  EXPECT_EQ(exit_of(Code::kUnknownOutcome), Exit::kUnknown);
+  EXPECT_EQ(exit_of(Code::kOk), ExitCode::kDone);
+  EXPECT_EQ(exit_of(Code::kNotFound), ExitCode::kRefused);
+  EXPECT_EQ(exit_of(Code::kUnavailable), ExitCode::kUnavailable);
+  EXPECT_EQ(exit_of(Code::kUnknownOutcome), ExitCode::kUnknown);
 }
 
 }  // namespace

@@ -42,10 +42,10 @@ std::vector<char*> pointers_to(const std::vector<std::string>& words) {
 
 // Appends everything from the pipe `source` to `text`, until all its writers have closed it.
 // Returns false if the deadline `end` passes or the program is interrupted first, as by Ctrl-C (see
-// HeldSignals).
+// BlockedSignals).
 bool read_all(int source, std::string& text, std::chrono::steady_clock::time_point end) {
   std::array<char, 4096> bytes;
-  while (std::chrono::steady_clock::now() < end && !HeldSignals::came()) {
+  while (std::chrono::steady_clock::now() < end && !BlockedSignals::came()) {
     pollfd waiting = {source, POLLIN, 0};
     if (poll(&waiting, 1, kPollTimeoutMillis) <= 0) {
       continue;
@@ -61,7 +61,7 @@ bool read_all(int source, std::string& text, std::chrono::steady_clock::time_poi
 
 }  // namespace
 
-HeldSignals::HeldSignals() {
+BlockedSignals::BlockedSignals() {
   sigset_t held;
   sigemptyset(&held);
   for (const int number : kInterrupts) {
@@ -70,9 +70,9 @@ HeldSignals::HeldSignals() {
   sigprocmask(SIG_BLOCK, &held, &usual_);
 }
 
-HeldSignals::~HeldSignals() { sigprocmask(SIG_SETMASK, &usual_, nullptr); }
+BlockedSignals::~BlockedSignals() { sigprocmask(SIG_SETMASK, &usual_, nullptr); }
 
-bool HeldSignals::came() {
+bool BlockedSignals::came() {
   sigset_t pending;
   sigpending(&pending);
   for (const int number : kInterrupts) {
@@ -98,7 +98,7 @@ TemporaryFolder::~TemporaryFolder() {
   }
 }
 
-pid_t start_program(const Program& program) {
+pid_t start_program(const ProcessSpec& program) {
   const std::vector<char*> words = pointers_to(program.words);
   const std::vector<char*> environment = pointers_to(program.environment);
   const pid_t parent = getpid();
@@ -122,8 +122,8 @@ pid_t start_program(const Program& program) {
   _exit(kNoSuchProgram);
 }
 
-Output run_line(const std::string& line, const std::string& folder, const Environment& environment,
-                Duration timeout) {
+ProcessOutput run_line(const std::string& line, const std::string& folder,
+                       const Environment& environment, Duration timeout) {
   std::array<int, 2> ends{};
   if (pipe2(ends.data(), O_CLOEXEC) != 0) {
     return {.code = kNoSuchProgram, .text = "cannot create a pipe\n"};
@@ -133,7 +133,7 @@ Output run_line(const std::string& line, const std::string& folder, const Enviro
                                      .folder = folder,
                                      .output = ends[1]});
   close(ends[1]);
-  Output output;
+  ProcessOutput output;
   const auto end = std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos());
   const bool ended = shell > 0 && read_all(ends[0], output.text, end);
   close(ends[0]);
@@ -259,7 +259,7 @@ Status LocalCluster::restart_node(int node) {
 
 void LocalCluster::await_reports() const {
   client::HttpClient http({.nodes = {addresses().front()}});
-  for (int tries = 0; tries < kReportTries && !HeldSignals::came(); ++tries) {
+  for (int tries = 0; tries < kReportTries && !BlockedSignals::came(); ++tries) {
     const Result<client::Answer> status = http.call({.target = "/cluster/status"});
     if (!status.ok() || status->body.find(R"("ready":false)") == std::string::npos) {
       return;
@@ -301,9 +301,9 @@ Status LocalCluster::await_node(int node) const {
   client::HttpClient http({.nodes = {addresses()[index_of(node)]}, .timeout = kStartMax});
   const auto is_over = [this, node] {  // the node has exited, or the user has interrupted
     siginfo_t info{};
-    return HeldSignals::came() || (waitid(P_PID, static_cast<id_t>(process(node)), &info,
-                                          WEXITED | WNOHANG | WNOWAIT) == 0 &&
-                                   info.si_pid != 0);
+    return BlockedSignals::came() || (waitid(P_PID, static_cast<id_t>(process(node)), &info,
+                                             WEXITED | WNOHANG | WNOWAIT) == 0 &&
+                                      info.si_pid != 0);
   };
   const Result<client::Answer> answer =
       http.call({.target = "/readyz", .idempotent = true, .is_over = is_over});

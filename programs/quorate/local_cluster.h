@@ -22,12 +22,12 @@ namespace quorate::cli {
 // Blocks SIGINT, SIGTERM and SIGHUP while it exists, so that `quorate tour` can clean up before it
 // exits. The destructor unblocks them. A pending signal then ends the process, and the shell sees
 // that the program was interrupted.
-class HeldSignals {
+class BlockedSignals {
  public:
-  HeldSignals();
-  ~HeldSignals();
-  HeldSignals(const HeldSignals&) = delete;
-  HeldSignals& operator=(const HeldSignals&) = delete;
+  BlockedSignals();
+  ~BlockedSignals();
+  BlockedSignals(const BlockedSignals&) = delete;
+  BlockedSignals& operator=(const BlockedSignals&) = delete;
 
   // Returns true if SIGINT, SIGTERM or SIGHUP has arrived and is still blocked.
   [[nodiscard]] static bool came();
@@ -53,7 +53,7 @@ class TemporaryFolder {
 
 using Environment = std::vector<std::string>;  // "NAME=value"
 
-struct Program {
+struct ProcessSpec {
   std::vector<std::string> words;  // argv; the first word is the path of the executable
   Environment environment;
   std::string folder;  // working directory
@@ -62,18 +62,18 @@ struct Program {
 
 // Starts `program` and returns its PID, or -1 on failure. The child gets a separate process group,
 // and therefore does not receive Ctrl-C.
-[[nodiscard]] pid_t start_program(const Program& program);
+[[nodiscard]] pid_t start_program(const ProcessSpec& program);
 
-struct Output {
+struct ProcessOutput {
   int code = 0;      // exit code as in a shell, or kTimedOut
   std::string text;  // stdout and stderr, interleaved
 };
 inline constexpr int kTimedOut = 124;
 
 // Runs a command line with /bin/sh and returns its output. The command is killed after `timeout`,
-// or when a signal that HeldSignals blocks arrives.
-[[nodiscard]] Output run_line(const std::string& line, const std::string& folder,
-                              const Environment& environment, Duration timeout);
+// or when a signal that BlockedSignals blocks arrives.
+[[nodiscard]] ProcessOutput run_line(const std::string& line, const std::string& folder,
+                                     const Environment& environment, Duration timeout);
 
 class LocalCluster {
  public:

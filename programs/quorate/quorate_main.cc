@@ -37,7 +37,7 @@ using quorate::cli::CompletionItem;
 
 // A top-level command, such as "kv" or "backup". The help text, shell completion and dispatch all
 // use the one list that topics() returns.
-struct Topic {
+struct TopLevelCommand {
   std::string_view name;
   std::string_view summary;
   std::function<int(const Words& words)> run;
@@ -47,7 +47,7 @@ struct Topic {
   std::string_view heading = {};  // a section title, printed above this entry in the help
 };
 
-template <quorate::cli::Exit (*run)(const Words&, quorate::cli::Io&)>
+template <quorate::cli::ExitCode (*run)(const Words&, quorate::cli::Io&)>
 int run_client(const Words& words) {
   quorate::cli::Io io = quorate::cli::standard_io();
   return static_cast<int>(run(words, io));
@@ -91,18 +91,18 @@ std::vector<CompletionItem> test_flag_items() {
   return flags;
 }
 
-const std::vector<Topic>& topics();
+const std::vector<TopLevelCommand>& topics();
 
 int run_completion(const Words& words) {
   std::vector<quorate::cli::CompletionWord> known;
-  for (const Topic& topic : topics()) {
+  for (const TopLevelCommand& topic : topics()) {
     known.push_back({topic.name, topic.summary, topic.commands, topic.words, topic.flags});
   }
   quorate::cli::Io io = quorate::cli::standard_io();
   return static_cast<int>(quorate::cli::completion_main(known, words, io));
 }
 
-quorate::cli::Exit run_bench(const Words& words, quorate::cli::Io& io) {
+quorate::cli::ExitCode run_bench(const Words& words, quorate::cli::Io& io) {
   return quorate::cli::hand_over_to(
       {"quorate-bench", "the bench program", "./dev build bench", "quorate"}, words, io);
 }
@@ -112,7 +112,7 @@ int run_version(const Words&) {
   return 0;
 }
 
-std::vector<Topic> demo_topics() {
+std::vector<TopLevelCommand> demo_topics() {
   return {{"tour",
            "see what Quorate does, in two minutes on this machine",
            run_client<quorate::cli::tour_main>,
@@ -134,9 +134,9 @@ std::vector<Topic> demo_topics() {
 
 // Returns the commands for the services. The services in the list below have hand-written commands.
 // For every other service, the subcommands are generated from its declared operations (verbs).
-std::vector<Topic> service_topics() {
+std::vector<TopLevelCommand> service_topics() {
   namespace cli = quorate::cli;
-  std::vector<Topic> all = {
+  std::vector<TopLevelCommand> all = {
       {"kv", "read and write keys", run_client<cli::kv_main>, cli::kv_commands()},
       {"lock", "", run_client<cli::lock_main>, cli::lock_commands()},
       {"queue", "", run_client<cli::queue_main>, cli::queue_commands()},
@@ -158,14 +158,15 @@ std::vector<Topic> service_topics() {
        {},
        cli::completion_flags(cli::exec_flags())}};
   for (const quorate::verb::ServiceInfo& service : quorate::server::all_services()) {
-    const auto found = std::find_if(all.begin(), all.end(), [&service](const Topic& topic) {
-      return topic.name == service.name.one || topic.name == service.name.many;
-    });
+    const auto found =
+        std::find_if(all.begin(), all.end(), [&service](const TopLevelCommand& topic) {
+          return topic.name == service.name.one || topic.name == service.name.many;
+        });
     if (found != all.end()) {
       found->summary = service.name.about;
       continue;
     }
-    static std::deque<std::vector<cli::Command>> commands;  // each Topic points into this
+    static std::deque<std::vector<cli::Command>> commands;  // each TopLevelCommand points into this
     const std::vector<cli::Command>& own = commands.emplace_back(cli::verb_commands(service, {}));
     all.push_back({service.name.one, service.name.about,
                    [&service, &own](const Words& words) {
@@ -180,7 +181,7 @@ std::vector<Topic> service_topics() {
   return all;
 }
 
-std::vector<Topic> node_topics() {
+std::vector<TopLevelCommand> node_topics() {
   return {{"init",
            "generate the certificates and configuration of a new cluster",
            quorate::server::init_main,
@@ -223,7 +224,7 @@ std::vector<Topic> node_topics() {
             {"--dir", "where the nodes keep their data"}}}};
 }
 
-std::vector<Topic> cluster_topics() {
+std::vector<TopLevelCommand> cluster_topics() {
   namespace cli = quorate::cli;
   return {
       {"cluster", "show, add and remove nodes", run_client<cli::cluster_main>,
@@ -246,7 +247,7 @@ std::vector<Topic> cluster_topics() {
        cli::token_commands()}};
 }
 
-std::vector<Topic> other_topics() {
+std::vector<TopLevelCommand> other_topics() {
   return {{"test",
            "run the tests of a project in parallel, here or on task workers",
            quorate::cli::test_main,
@@ -263,17 +264,17 @@ std::vector<Topic> other_topics() {
 
 // Returns the top-level commands in the order in which the help lists them. A section's heading is
 // stored in its first command.
-const std::vector<Topic>& topics() {
-  static const std::vector<Topic> kTopics = [] {
-    const std::pair<std::string_view, std::vector<Topic> (*)()> kParts[] = {
+const std::vector<TopLevelCommand>& topics() {
+  static const std::vector<TopLevelCommand> kTopics = [] {
+    const std::pair<std::string_view, std::vector<TopLevelCommand> (*)()> kParts[] = {
         {"Try it:", demo_topics},
         {"Use a cluster:", service_topics},
         {"Operate a cluster:", cluster_topics},
         {"Run a node:", node_topics},
         {"Without a cluster:", other_topics}};
-    std::vector<Topic> all;
+    std::vector<TopLevelCommand> all;
     for (const auto& [heading, make] : kParts) {
-      std::vector<Topic> some = make();
+      std::vector<TopLevelCommand> some = make();
       some.front().heading = heading;
       std::move(some.begin(), some.end(), std::back_inserter(all));
     }
@@ -286,7 +287,7 @@ std::string help() {
   std::string text =
       "Quorate: keys, locks, queues, a cache, tasks and streams for many machines.\n\n"
       "Usage: quorate COMMAND [ARGUMENTS]\n";
-  for (const Topic& topic : topics()) {
+  for (const TopLevelCommand& topic : topics()) {
     text.append(topic.heading.empty() ? "" : "\n").append(topic.heading);
     text.append(topic.heading.empty() ? "  " : "\n  ").append(topic.name);
     text.append(12 - std::min<size_t>(topic.name.size(), 11), ' ').append(topic.summary) += '\n';
@@ -298,13 +299,14 @@ std::string help() {
 
 int unknown(const std::string& name) {
   std::vector<std::string_view> known;
-  for (const Topic& topic : topics()) {
+  for (const TopLevelCommand& topic : topics()) {
     known.push_back(topic.name);
   }
   std::string meant(quorate::closest(name, known));
   for (const std::string_view group : {"queue", "lock", "cluster", "kv"}) {
-    const auto topic = std::find_if(topics().begin(), topics().end(),
-                                    [group](const Topic& each) { return each.name == group; });
+    const auto topic =
+        std::find_if(topics().begin(), topics().end(),
+                     [group](const TopLevelCommand& each) { return each.name == group; });
     const quorate::cli::Command* const found = quorate::cli::find_command(name, topic->commands);
     meant = found == nullptr ? meant : std::string(group) + " " + std::string(found->name);
   }
@@ -354,7 +356,7 @@ int main(int count, char** arguments) {
   }
   const bool asks_version = words[0] == "--version" || words[0] == "-v" || words[0] == "-V";
   const std::string name = asks_version ? "version" : words[0];
-  for (const Topic& topic : topics()) {
+  for (const TopLevelCommand& topic : topics()) {
     if (topic.name == name) {
       return topic.run({words.begin() + 1, words.end()});
     }

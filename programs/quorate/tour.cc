@@ -156,7 +156,7 @@ constexpr TourChapter kChapters[] = {
 };
 
 // The result of incrementing a counter while the leader of its group is killed.
-struct Failover {
+struct FailoverResult {
   int killed = 0;             // number of the killed node
   uint64_t acknowledged = 0;  // increments acknowledged before and after the kill
   Duration longest;           // latency of the slowest increment
@@ -184,13 +184,13 @@ int leader_for(client::HttpClient& http, const client::Answer& answer) {
 // Increments `key` in a loop, and after kBefore kills the leader of the key's group. Each increment
 // has an idempotency key, so that a retry is applied only once. Returns an error if any increment
 // fails.
-Result<Failover> count_through_failover(LocalCluster& cluster, const std::string& key) {
+Result<FailoverResult> count_through_failover(LocalCluster& cluster, const std::string& key) {
   client::HttpClient http({.nodes = cluster.addresses()});
   const std::string target = "/v1/kv/" + percent_encode(key) + "/increment";
-  Failover failover;
+  FailoverResult failover;
   const auto begin = SteadyClock::now();
   auto end = begin + kBefore;
-  while ((failover.killed == 0 || SteadyClock::now() < end) && !HeldSignals::came()) {
+  while ((failover.killed == 0 || SteadyClock::now() < end) && !BlockedSignals::came()) {
     const auto sent = SteadyClock::now();
     const Result<client::Answer> answer =
         http.call({.method = "POST",
@@ -297,7 +297,7 @@ class Tour {
       cluster_.emplace(folder_, make_environment(folder_, "", true));
       const auto begin = std::chrono::steady_clock::now();
       if (const Status started = cluster_->start(); !started.ok()) {
-        return HeldSignals::came() || fail(started.message() + "\n");
+        return BlockedSignals::came() || fail(started.message() + "\n");
       }
       const auto took = std::chrono::steady_clock::now() - begin;
       nodes_ = cluster_->addresses();
@@ -356,7 +356,8 @@ class Tour {
     if (!wait_for_enter()) {
       return true;
     }
-    const Result<Failover> failover = count_through_failover(*cluster_, std::string(kTourCounter));
+    const Result<FailoverResult> failover =
+        count_through_failover(*cluster_, std::string(kTourCounter));
     if (!failover.ok()) {
       return fail("An increment failed: " + failover.status().to_string() + "\n");
     }
@@ -376,7 +377,7 @@ class Tour {
     }
     const Status restarted = cluster_->restart_node(node);
     if (!restarted.ok()) {
-      return HeldSignals::came() || fail(restarted.message() + "\n");
+      return BlockedSignals::came() || fail(restarted.message() + "\n");
     }
     cluster_->await_reports();
     return step({.text = "The killed node was restarted, and has caught up.",
@@ -386,7 +387,8 @@ class Tour {
 
   void close() {
     if (!is_own_) {
-      const Output output = run_line(std::string(kTourCleanUp), folder_, environment_, kCommandMax);
+      const ProcessOutput output =
+          run_line(std::string(kTourCleanUp), folder_, environment_, kCommandMax);
       if (output.code == 0) {
         session_.print("\nThe tour has removed its keys and its queue.\n");
       } else {
@@ -428,9 +430,9 @@ class Tour {
     if (!wait_for_enter()) {
       return true;
     }
-    const Output output = run_line(command, folder_, environment_, kCommandMax);
+    const ProcessOutput output = run_line(command, folder_, environment_, kCommandMax);
     session_.print(indented(output.text));
-    if (HeldSignals::came()) {
+    if (BlockedSignals::came()) {
       return true;
     }
     if (output.code == step.code && output.text.find(step.output) != std::string::npos) {
@@ -464,7 +466,7 @@ class Tour {
     return !is_over();
   }
 
-  [[nodiscard]] bool is_over() const { return has_left_ || HeldSignals::came(); }
+  [[nodiscard]] bool is_over() const { return has_left_ || BlockedSignals::came(); }
 
   // ---- output -----------------------------------------------------------------------------------
 
@@ -492,16 +494,16 @@ class Tour {
   bool has_left_ = false;
 };
 
-Exit tour(Session& session) {
-  const HeldSignals held;  // delays Ctrl-C until the nodes and their data are removed
+ExitCode tour(Session& session) {
+  const BlockedSignals held;  // delays Ctrl-C until the nodes and their data are removed
   const TemporaryFolder folder;
   if (folder.path().empty()) {
     return session.fail(Status(Code::kUnavailable, "cannot make a temporary folder"));
   }
   if (Tour(session, folder.path()).run()) {
-    return Exit::kDone;
+    return ExitCode::kDone;
   }
-  return Exit::kRefused;
+  return ExitCode::kRefused;
 }
 
 constexpr Flag kFlags[] = {{"--quick", "", "do not wait for Enter"}};
@@ -525,7 +527,7 @@ const Command kTour = {
 
 std::span<const Flag> tour_flags() { return kFlags; }
 
-Exit tour_main(const std::vector<std::string>& words, Io& io) {
+ExitCode tour_main(const std::vector<std::string>& words, Io& io) {
   return run_single(kTour, words, io);
 }
 

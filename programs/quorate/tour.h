@@ -8,7 +8,7 @@
 
 namespace quorate::cli {
 
-[[nodiscard]] Exit tour_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode tour_main(const std::vector<std::string>& words, Io& io);
 
 [[nodiscard]] std::span<const Flag> tour_flags();
 

@@ -73,7 +73,7 @@ int kill_marked(const std::string& mark) {
 
 // The data and the code that the child uses between vfork() and exec. During that time the child
 // shares the parent's memory, so it must not allocate.
-struct Launch {
+struct ExecContext {
   const char* program;
   std::vector<char*> words;
   std::vector<char*> environment;
@@ -147,7 +147,7 @@ Result<Descriptor> open_input(std::string_view bytes) {
 
 // Uses vfork(), because fork() copies the page tables, which can take longer than a short test.
 // This is a separate function so that parent and child share no live local variables.
-[[gnu::noinline]] pid_t start_process(const Launch& launch) {
+[[gnu::noinline]] pid_t start_process(const ExecContext& launch) {
   const pid_t process = vfork();
   if (process == 0) {
     launch.run();
@@ -198,7 +198,7 @@ Result<Child> Child::start(const ChildOptions& options) {
   Result<Pipe> errors = make_pipe();
   RETURN_IF_ERROR(errors);
   Pipe separate;
-  if (options.errors == Errors::kSeparate) {
+  if (options.errors == StderrMode::kSeparate) {
     Result<Pipe> made = make_pipe();
     RETURN_IF_ERROR(made);
     separate = std::move(*made);
@@ -219,22 +219,22 @@ Result<Child> Child::start(const ChildOptions& options) {
       "QUORATE_CHILD_" + std::to_string(getpid()) + "_" + std::to_string(++started) + "=1";
   lines.push_back(child.mark_);
   int standard_error = STDERR_FILENO;
-  if (options.errors == Errors::kWithOutput) {
+  if (options.errors == StderrMode::kWithOutput) {
     standard_error = output->write.get();
-  } else if (options.errors == Errors::kSeparate) {
+  } else if (options.errors == StderrMode::kSeparate) {
     standard_error = separate.write.get();
   }
-  const Launch launch = {program.c_str(),
-                         pointers_to(options.words),
-                         pointers_to(lines),
-                         options.folder.empty() ? nullptr : options.folder.c_str(),
-                         &options.signals,
-                         &options.descriptors,
-                         input->get(),
-                         output->write.get(),
-                         standard_error,
-                         errors->write.get(),
-                         getpid()};
+  const ExecContext launch = {program.c_str(),
+                              pointers_to(options.words),
+                              pointers_to(lines),
+                              options.folder.empty() ? nullptr : options.folder.c_str(),
+                              &options.signals,
+                              &options.descriptors,
+                              input->get(),
+                              output->write.get(),
+                              standard_error,
+                              errors->write.get(),
+                              getpid()};
   child.group_.id = start_process(launch);
   if (child.group_.id < 0) {
     child.group_.id = 0;
@@ -277,21 +277,21 @@ void Child::signal(int number) const {
 
 // WNOWAIT leaves the process a zombie until the destructor. That keeps its PID from being reused,
 // so signalling the group remains safe.
-std::optional<Ending> Child::wait_for_exit(int options) const {
+std::optional<ProcessExit> Child::wait_for_exit(int options) const {
   siginfo_t info = {};
   if (waitid(P_PID, static_cast<id_t>(group_.id), &info, WEXITED | WNOWAIT | options) != 0 ||
       info.si_pid == 0) {
     return std::nullopt;
   }
-  Ending ending;
+  ProcessExit ending;
   (info.si_code == CLD_EXITED ? ending.exit_code : ending.signal) = info.si_status;
   return ending;
 }
 
-std::optional<Ending> Child::ending() const { return wait_for_exit(WNOHANG); }
+std::optional<ProcessExit> Child::ending() const { return wait_for_exit(WNOHANG); }
 
-Ending Child::wait() const {
-  std::optional<Ending> ending = wait_for_exit(0);
+ProcessExit Child::wait() const {
+  std::optional<ProcessExit> ending = wait_for_exit(0);
   while (!ending) {  // interrupted by a signal
     ending = wait_for_exit(0);
   }

@@ -48,7 +48,7 @@ struct Pipe {
 enum class Stream : uint8_t { kOutput, kErrors };
 inline constexpr std::array<Stream, 2> kStreams = {Stream::kOutput, Stream::kErrors};
 
-enum class Errors : uint8_t {
+enum class StderrMode : uint8_t {
   kWithOutput,  // one pipe for both streams, so that their order is kept
   kSeparate,
   kInherited,  // use the stderr of this process
@@ -61,7 +61,7 @@ struct ChildOptions {
   std::string input;                  // contents of its standard input
   sigset_t signals = {};              // its initial signal mask
   std::vector<int> descriptors = {};  // inherited under the same numbers
-  Errors errors = Errors::kWithOutput;
+  StderrMode errors = StderrMode::kWithOutput;
 };
 
 // Returns the environment of this process.
@@ -80,7 +80,7 @@ class Child {
   ~Child();
 
   // Returns the read end of the stream's pipe, or -1 if that pipe is closed. stderr has a pipe of
-  // its own only with Errors::kSeparate.
+  // its own only with StderrMode::kSeparate.
   [[nodiscard]] int output(Stream stream = Stream::kOutput) const {
     return (stream == Stream::kOutput ? output_ : error_output_).get();
   }
@@ -95,28 +95,28 @@ class Child {
   // daemons.
   void signal(int number) const;
   // Returns the exit status of the process, or nullopt while it is running.
-  [[nodiscard]] std::optional<Ending> ending() const;
+  [[nodiscard]] std::optional<ProcessExit> ending() const;
   // Waits for the process to exit.
-  [[nodiscard]] Ending wait() const;
+  [[nodiscard]] ProcessExit wait() const;
   // Returns why the program could not be executed, or "".
   // REQUIRES: the process has exited.
   [[nodiscard]] std::string start_error();
 
  private:
   Child() = default;
-  [[nodiscard]] std::optional<Ending> wait_for_exit(int options) const;
+  [[nodiscard]] std::optional<ProcessExit> wait_for_exit(int options) const;
 
   // Holds the process group ID. A move resets it to 0, so a moved-from Child kills nothing.
-  struct Group {
+  struct ProcessGroup {
     pid_t id = 0;
-    Group() = default;
-    Group(Group&& other) noexcept : id(std::exchange(other.id, 0)) {}
-    Group& operator=(Group&& other) noexcept {
+    ProcessGroup() = default;
+    ProcessGroup(ProcessGroup&& other) noexcept : id(std::exchange(other.id, 0)) {}
+    ProcessGroup& operator=(ProcessGroup&& other) noexcept {
       std::swap(id, other.id);
       return *this;
     }
   };
-  Group group_;
+  ProcessGroup group_;
   // A unique "NAME=value" in the child's environment. Descendants inherit it, which lets
   // end_marked() find them.
   std::string mark_;

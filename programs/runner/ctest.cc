@@ -52,14 +52,15 @@ std::vector<ResourceGroup> groups_of(const json::value& value) {
 
 // The names of the tests and fixtures that a test depends on. link_tests() converts them to test
 // IDs once all tests have been read.
-struct Links {
+struct TestDependencies {
   std::vector<std::string> depends;
   std::vector<std::string> setup;  // this and the next two lists hold fixture names
   std::vector<std::string> required;
   std::vector<std::string> cleanup;
 };
 
-void read_property(std::string_view name, const json::value& value, Test& test, Links& links) {
+void read_property(std::string_view name, const json::value& value, Test& test,
+                   TestDependencies& links) {
   Command& command = test.command;
   const std::pair<std::string_view, std::vector<std::string>*> lists[] = {
       {"DEPENDS", &links.depends},
@@ -105,7 +106,8 @@ void read_property(std::string_view name, const json::value& value, Test& test, 
   }
 }
 
-void read_test(const json::object& object, Duration time_limit, Test& test, Links& links) {
+void read_test(const json::object& object, Duration time_limit, Test& test,
+               TestDependencies& links) {
   test.name = object.at("name").as_string();
   test.command.time_limit = time_limit;
   test.command.environment = {};
@@ -127,7 +129,7 @@ void read_test(const json::object& object, Duration time_limit, Test& test, Link
 // Converts the names in `links` to test IDs. Test::needs receives the setup tests of required
 // fixtures, which must pass first. Test::after receives the tests from CTest's DEPENDS property,
 // which only have to finish first.
-void link_tests(const std::vector<Links>& links, std::vector<Test>& tests) {
+void link_tests(const std::vector<TestDependencies>& links, std::vector<Test>& tests) {
   std::map<std::string, TestId> numbers;
   std::map<std::string, std::vector<TestId>> setups;
   for (TestId id = 0; id < tests.size(); ++id) {
@@ -156,7 +158,7 @@ void link_tests(const std::vector<Links>& links, std::vector<Test>& tests) {
 }
 
 void warn_of_patterns(const Test& test, std::vector<std::string>& warnings) {
-  const Rules& rules = test.command.rules;
+  const VerdictRules& rules = test.command.rules;
   for (const auto* list : {&rules.pass, &rules.fail, &rules.skip, &rules.limit_starts}) {
     for (const std::string& text : *list) {
       const Result<Pattern> pattern = Pattern::compile(text);
@@ -181,7 +183,7 @@ constexpr std::string_view kSkipped = "\\[  SKIPPED \\]";
 // properties such as WILL_FAIL or RESOURCE_LOCK rule that out.
 bool is_gtest_case(const Test& test) {
   const Command& command = test.command;
-  const Rules& rules = command.rules;
+  const VerdictRules& rules = command.rules;
   const bool has_plain_rules =
       !rules.will_fail && rules.skip_code < 0 && rules.pass.empty() && rules.fail.empty() &&
       rules.limit_starts.empty() &&
@@ -195,7 +197,7 @@ bool is_gtest_case(const Test& test) {
 
 // Finds GoogleTest cases whose commands differ only in --gtest_filter, and gives them the same
 // Test::family. Tests of one family can run in one process, which saves its startup time.
-void group_cases(Found& found) {
+void group_cases(DiscoveredTests& found) {
   std::set<TestId> needed;
   for (const Test& test : found.tests) {
     needed.insert(test.after.begin(), test.after.end());
@@ -258,11 +260,11 @@ void read_costs(const std::string& text, std::vector<Test>& tests) {
 
 }  // namespace
 
-Result<Found> read_ctest(std::string_view text, Duration time_limit) {
-  Found found;
+Result<DiscoveredTests> read_ctest(std::string_view text, Duration time_limit) {
+  DiscoveredTests found;
   try {
     const json::value whole = json::parse({text.data(), text.size()});
-    std::vector<Links> links;
+    std::vector<TestDependencies> links;
     for (const json::value& each : whole.as_object().at("tests").as_array()) {
       read_test(each.as_object(), time_limit, found.tests.emplace_back(), links.emplace_back());
       warn_of_patterns(found.tests.back(), found.warnings);
@@ -295,11 +297,11 @@ Status read_resources(std::string_view text, Resources& resources) {
   return Status::success();
 }
 
-Result<Found> find_ctest(const CtestOptions& options) {
+Result<DiscoveredTests> find_ctest(const CtestOptions& options) {
   Command list;
   list.words = {"ctest", "--test-dir", options.folder, "--show-only=json-v1"};
   list.words.insert(list.words.end(), options.arguments.begin(), options.arguments.end());
-  const Result<Captured> captured = capture(list);
+  const Result<CapturedOutput> captured = capture(list);
   RETURN_IF_ERROR(captured);
   if (captured->ending.exit_code != 0 || captured->ending.signal != 0) {
     return Status(Code::kInvalidArgument,
@@ -312,7 +314,7 @@ Result<Found> find_ctest(const CtestOptions& options) {
   }
   // ctest prints "Internal ctest changing into directory" before the JSON.
   const size_t begin = captured->output.find("{");
-  Result<Found> found = read_ctest(
+  Result<DiscoveredTests> found = read_ctest(
       std::string_view(captured->output).substr(std::min(begin, captured->output.size())),
       time_limit);
   RETURN_IF_ERROR(found);

@@ -20,11 +20,11 @@ struct CtestOptions {
 };
 
 // Runs ctest to list the tests with their costs, time limits and resources.
-[[nodiscard]] Result<Found> find_ctest(const CtestOptions& options);
+[[nodiscard]] Result<DiscoveredTests> find_ctest(const CtestOptions& options);
 
 // These two functions parse ctest's JSON listing and a CTest resource specification file. They
 // start no process.
-[[nodiscard]] Result<Found> read_ctest(std::string_view text, Duration time_limit);
+[[nodiscard]] Result<DiscoveredTests> read_ctest(std::string_view text, Duration time_limit);
 [[nodiscard]] Status read_resources(std::string_view text, Resources& resources);
 
 }  // namespace quorate::runner

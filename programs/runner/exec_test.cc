@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of the text processing of exec, and of Machine with real processes.
+// Tests of the text processing of exec, and of ProcessPool with real processes.
 #include <gtest/gtest.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -16,7 +16,7 @@ namespace quorate::runner {
 namespace {
 
 TEST(output, truncation_keeps_the_beginning_and_the_end) {
-  Output output;
+  TruncatedOutput output;
   output.add("begin\n");
   for (int line = 0; line < 100'000; ++line) {
     output.add("0123456789\n");
@@ -32,7 +32,7 @@ std::string said_by(std::string_view text, size_t piece) {
   std::string said;
   GtestOutput lines(
       {"a.b", "a.c/0"}, [&said](const std::string& name) { said += "start " + name + "; "; },
-      [&said](const std::string& name, const Report& report) {
+      [&said](const std::string& name, const AttemptReport& report) {
         said += std::string(name_of(report.outcome)) + " " + name + " " +
                 std::to_string(report.duration.millis()) + " '" + report.output + "'; ";
       });
@@ -86,14 +86,14 @@ Process shell(const std::string& script, Duration limit = Duration::seconds(60))
   return process;
 }
 
-Report run(const Process& process) {
+AttemptReport run(const Process& process) {
   const Signals signals;
-  Report report;
+  AttemptReport report;
   bool ended = false;
-  MachineOptions options;
+  ProcessPoolOptions options;
   options.environment = inherited_environment();
   options.signals = &signals;
-  Machine machine(options, [&](const Event& event) {
+  ProcessPool machine(options, [&](const Event& event) {
     if (event.type == Event::Type::kResult) {
       report = event.report;
     }
@@ -107,12 +107,12 @@ Report run(const Process& process) {
 }
 
 // Runs one shell command, and returns its result.
-Report run_shell(const std::string& script, Duration limit = Duration::seconds(60)) {
+AttemptReport run_shell(const std::string& script, Duration limit = Duration::seconds(60)) {
   return run(shell(script, limit));
 }
 
 TEST(process_execution, captures_all_output_and_the_exit_code_of_a_process) {
-  const Report report = run_shell("echo out; echo error >&2; exit 3");
+  const AttemptReport report = run_shell("echo out; echo error >&2; exit 3");
   EXPECT_EQ(report.output, "out\nerror\n");
   EXPECT_EQ(report.message, "exit code 3");
 }
@@ -142,11 +142,12 @@ TEST(process_execution, a_program_is_searched_in_the_path_of_its_own_environment
 
 TEST(process_execution, detects_a_process_that_exits_while_signals_are_being_handled) {
   const Signals signals;
-  MachineOptions options;
+  ProcessPoolOptions options;
   options.environment = inherited_environment();
   options.signals = &signals;
   bool ended = false;
-  Machine machine(options, [&](const Event& event) { ended |= event.type == Event::Type::kEnded; });
+  ProcessPool machine(options,
+                      [&](const Event& event) { ended |= event.type == Event::Type::kEnded; });
   const std::string end = ::testing::TempDir() + "may-end-" + std::to_string(getpid());
   machine.start(shell("exec >&- 2>&-; until [ -e " + end + " ]; do sleep 0.01; done"));
   machine.turn(Instant::never());  // the process closes its output but keeps running
@@ -155,16 +156,16 @@ TEST(process_execution, detects_a_process_that_exits_while_signals_are_being_han
   siginfo_t info = {};
   ASSERT_EQ(waitid(P_ALL, 0, &info, WEXITED | WNOWAIT), 0);
   EXPECT_TRUE(signals.drain().empty());
-  const Instant before = Machine::now();
+  const Instant before = ProcessPool::now();
   machine.turn(before + Duration::seconds(30));
   EXPECT_TRUE(ended);
-  EXPECT_LT(Machine::now() - before, Duration::seconds(20));
+  EXPECT_LT(ProcessPool::now() - before, Duration::seconds(20));
   std::filesystem::remove(end);
 }
 
 TEST(process_execution, a_timeout_kills_the_whole_process_group) {
   const std::string script = "sleep 1000 & echo $!; wait";
-  const Report report = run_shell(script, Duration::millis(2'500));
+  const AttemptReport report = run_shell(script, Duration::millis(2'500));
   EXPECT_EQ(report.outcome, Outcome::kTimedOut);
   EXPECT_EQ(report.message, "it did not end within 2.5 s");
   // The process must be gone or a zombie.
@@ -175,7 +176,7 @@ TEST(process_execution, a_timeout_kills_the_whole_process_group) {
 TEST(process_execution, a_timeout_also_kills_processes_that_started_their_own_session) {
   const std::string script =
       "setsid sh -c 'echo $$; exec sleep 1000' & (setsid sh -c 'echo $$; exec sleep 1000' &); wait";
-  const Report report = run_shell(script, Duration::millis(2'500));
+  const AttemptReport report = run_shell(script, Duration::millis(2'500));
   EXPECT_EQ(report.outcome, Outcome::kTimedOut);
   std::istringstream lines(report.output);
   size_t processes = 0;
@@ -198,11 +199,11 @@ sleep 60 & wait
 
 TEST(process_execution, a_pytest_process_may_exit_by_itself_after_a_test_times_out) {
   const Signals signals;
-  MachineOptions options;
+  ProcessPoolOptions options;
   options.environment = inherited_environment();
   options.signals = &signals;
   std::vector<Event> events;
-  Machine machine(options, [&](const Event& event) { events.push_back(event); });
+  ProcessPool machine(options, [&](const Event& event) { events.push_back(event); });
   Process process = shell(std::string(kLatePytest), Duration::millis(100));
   process.kind = Kind::kPytest;
   machine.start(process);

@@ -22,7 +22,7 @@ constexpr std::string_view kCtest = R"({"kind": "ctestInfo", "tests": [
   {"name": "not_built"}]})";
 
 TEST(ctest, properties_become_items_and_commands) {
-  const Result<Found> found = read_ctest(kCtest, Duration::seconds(9));
+  const Result<DiscoveredTests> found = read_ctest(kCtest, Duration::seconds(9));
   ASSERT_TRUE(found.ok()) << found.status().message();
   ASSERT_EQ(found->tests.size(), 4U);
   const runner::Test& cleanup = found->tests[0];

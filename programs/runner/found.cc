@@ -13,14 +13,14 @@
 
 namespace quorate::runner {
 
-Result<Captured> capture(const Command& command) {
+Result<CapturedOutput> capture(const Command& command) {
   ChildOptions options;
   options.words = command.words;
   options.environment = environment_of(command, inherited_environment());
-  options.errors = Errors::kInherited;
+  options.errors = StderrMode::kInherited;
   Result<Child> child = Child::start(options);
   RETURN_IF_ERROR(child);
-  Captured captured;
+  CapturedOutput captured;
   while (child->output() >= 0) {
     pollfd wait = {child->output(), POLLIN, 0};
     (void)poll(&wait, 1, -1);

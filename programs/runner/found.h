@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Found: the tests that were discovered in a project, independent of the test tool.
+// DiscoveredTests: the tests that were discovered in a project, independent of the test tool.
 #pragma once
 
 #include <map>
@@ -11,7 +11,7 @@
 
 namespace quorate::runner {
 
-struct Found {
+struct DiscoveredTests {
   std::vector<Test> tests;
   // The command of each GoogleTest program, keyed by Test::family.
   std::map<std::string, Command> programs;
@@ -20,12 +20,12 @@ struct Found {
   std::vector<std::string> files;  // the test files, if the tool lists them
 };
 
-struct Captured {
+struct CapturedOutput {
   std::string output;
-  Ending ending;
+  ProcessExit ending;
 };
 // Runs a program to completion and returns its stdout. Its stderr is passed through.
-[[nodiscard]] Result<Captured> capture(const Command& command);
+[[nodiscard]] Result<CapturedOutput> capture(const Command& command);
 
 [[nodiscard]] Result<std::string> read_text(const std::string& path);
 // Returns the contents of the file, or "" if it cannot be read.

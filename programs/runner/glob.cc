@@ -12,7 +12,7 @@ namespace {
 
 // The result of matching a path. kMaybeBelow means that the path itself does not match, but a file
 // below it might. The values are in ascending order, so that std::max() picks the best result.
-enum class Match : uint8_t { kNo, kMaybeBelow, kYes };
+enum class GlobMatch : uint8_t { kNo, kMaybeBelow, kYes };
 
 std::vector<std::string> names_in(std::string_view path) {
   std::vector<std::string> names;
@@ -24,9 +24,9 @@ std::vector<std::string> names_in(std::string_view path) {
   return names;
 }
 
-Match match(std::span<const std::string> pattern, std::span<const std::string> path) {
+GlobMatch match(std::span<const std::string> pattern, std::span<const std::string> path) {
   if (pattern.empty() || path.empty()) {
-    return pattern.empty() ? Match::kYes : Match::kMaybeBelow;
+    return pattern.empty() ? GlobMatch::kYes : GlobMatch::kMaybeBelow;
   }
   if (pattern.front() == "**") {
     return std::max(match(pattern.subspan(1), path), match(pattern, path.subspan(1)));
@@ -34,7 +34,7 @@ Match match(std::span<const std::string> pattern, std::span<const std::string> p
   if (fnmatch(pattern.front().c_str(), path.front().c_str(), 0) == 0) {
     return match(pattern.subspan(1), path.subspan(1));
   }
-  return Match::kNo;
+  return GlobMatch::kNo;
 }
 
 }  // namespace
@@ -46,7 +46,7 @@ bool is_inner_glob(std::string_view pattern) {
 }
 
 bool matches_glob(std::string_view pattern, std::string_view path) {
-  return match(names_in(pattern), names_in(path)) == Match::kYes;
+  return match(names_in(pattern), names_in(path)) == GlobMatch::kYes;
 }
 
 std::vector<std::string> expand_glob(const std::string& folder, std::string_view pattern) {
@@ -60,13 +60,13 @@ std::vector<std::string> expand_glob(const std::string& folder, std::string_view
     fs::directory_iterator at(fs::path(folder.empty() ? "." : folder) / inner, error);
     for (; !error && at != fs::directory_iterator(); at.increment(error)) {
       const fs::path path = inner / at->path().filename();
-      const Match found = match(wanted, names_in(path.string()));
+      const GlobMatch found = match(wanted, names_in(path.string()));
       std::error_code gone;
       const fs::file_type type =
-          found == Match::kNo ? fs::file_type::none : at->symlink_status(gone).type();
+          found == GlobMatch::kNo ? fs::file_type::none : at->symlink_status(gone).type();
       if (type == fs::file_type::directory) {
         open.push_back(path);
-      } else if (type == fs::file_type::regular && found == Match::kYes) {
+      } else if (type == fs::file_type::regular && found == GlobMatch::kYes) {
         files.push_back(path.string());
       }
     }

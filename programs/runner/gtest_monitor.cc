@@ -86,7 +86,7 @@ void GtestOutput::take_line(std::string_view line) {
       continue;
     }
     text_.add(line.substr(0, at));
-    Report report;
+    AttemptReport report;
     report.outcome = outcome;
     report.duration = duration_in(line);
     report.output = text_.text();
@@ -102,8 +102,8 @@ namespace json = boost::json;
 
 namespace {
 
-Report report_of(const json::object& test) {
-  Report report;
+AttemptReport report_of(const json::object& test) {
+  AttemptReport report;
   // The field has the form "0.012s"; strtod() stops at the unit.
   report.duration = from_seconds(std::strtod(text_of(test, "time").c_str(), nullptr));
   if (text_of(test, "result") == "SKIPPED") {
@@ -120,8 +120,8 @@ Report report_of(const json::object& test) {
 
 }  // namespace
 
-std::map<std::string, Report> read_gtest_report(std::string_view text) {
-  std::map<std::string, Report> reports;
+std::map<std::string, AttemptReport> read_gtest_report(std::string_view text) {
+  std::map<std::string, AttemptReport> reports;
   boost::system::error_code error;
   const json::value whole = json::parse({text.data(), text.size()}, error);
   if (error || !whole.is_object()) {
@@ -170,7 +170,7 @@ std::vector<std::string> GtestMonitor::words_of(const Process& process,
 
 GtestMonitor::GtestMonitor(Child child, OnEvent on_event, const Process& process,
                            std::string report_path, Instant now)
-    : Monitor(std::move(child), std::move(on_event)),
+    : ProcessMonitor(std::move(child), std::move(on_event)),
       process_(process),
       report_path_(std::move(report_path)),
       lines_(
@@ -179,7 +179,9 @@ GtestMonitor::GtestMonitor(Child child, OnEvent on_event, const Process& process
             limit_ = limit_from(now_, process_.command.time_limit);
             emit({Event::Type::kStarted, process_.id, now_, name});
           },
-          [this](const std::string& name, Report report) { reports_[name] = std::move(report); }),
+          [this](const std::string& name, AttemptReport report) {
+            reports_[name] = std::move(report);
+          }),
       now_(now) {
   limit_ = limit_from(now, process_.command.time_limit);
   emit({Event::Type::kBegun, process_.id, now});
@@ -195,7 +197,7 @@ void GtestMonitor::take_output(std::string_view bytes, Instant now) {
   lines_.add(bytes);
 }
 
-void GtestMonitor::end(Ending ending, Instant now) {
+void GtestMonitor::end(ProcessExit ending, Instant now) {
   // The JSON report is authoritative for outcomes. The progress lines supply each test's output and
   // the reason for a skip.
   for (auto& [name, report] : read_gtest_report(text_or_nothing(report_path_))) {

@@ -26,7 +26,7 @@ namespace quorate::runner {
 class GtestOutput {
  public:
   using OnStart = std::function<void(const std::string& name)>;
-  using OnResult = std::function<void(const std::string& name, Report report)>;
+  using OnResult = std::function<void(const std::string& name, AttemptReport report)>;
 
   GtestOutput(const std::vector<std::string>& names, OnStart on_start, OnResult on_result);
   void add(std::string_view bytes);
@@ -42,16 +42,16 @@ class GtestOutput {
   const OnStart on_start_;
   const OnResult on_result_;
   std::string line_;
-  Output text_;
+  TruncatedOutput text_;
   std::string current_;
 };
 
 // Parses the JSON report that a GoogleTest program writes on exit. Unlike the progress lines, it is
 // reliable even if a test has redirected stdout. Returns the tests that ran, keyed by "Suite.name",
 // or an empty map for invalid input.
-[[nodiscard]] std::map<std::string, Report> read_gtest_report(std::string_view text);
+[[nodiscard]] std::map<std::string, AttemptReport> read_gtest_report(std::string_view text);
 
-class GtestMonitor : public Monitor {
+class GtestMonitor : public ProcessMonitor {
  public:
   // Returns the command line that runs the tests of `process` and writes the report to
   // `report_path`.
@@ -62,7 +62,7 @@ class GtestMonitor : public Monitor {
                Instant now);
   ~GtestMonitor() override;
 
-  void end(Ending ending, Instant now) override;
+  void end(ProcessExit ending, Instant now) override;
 
  private:
   void take_output(std::string_view bytes, Instant now) override;
@@ -70,7 +70,7 @@ class GtestMonitor : public Monitor {
   const Process process_;
   const std::string report_path_;
   GtestOutput lines_;
-  std::map<std::string, Report> reports_;
+  std::map<std::string, AttemptReport> reports_;
   Instant now_;
 };
 

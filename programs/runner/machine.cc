@@ -38,16 +38,16 @@ std::string find_obstacle(const Command& command) {
 
 }  // namespace
 
-Machine::Machine(MachineOptions options, OnEvent on_event)
+ProcessPool::ProcessPool(ProcessPoolOptions options, OnEvent on_event)
     : options_(std::move(options)), on_event_(std::move(on_event)) {}
 
-Instant Machine::now() {
+Instant ProcessPool::now() {
   timespec time = {};
   clock_gettime(CLOCK_MONOTONIC, &time);
   return Instant::from_nanos(time.tv_sec * 1'000'000'000 + time.tv_nsec);
 }
 
-void Machine::fail(uint32_t process, const std::string& why) const {
+void ProcessPool::fail(uint32_t process, const std::string& why) const {
   Event ended = {Event::Type::kEnded, process, now()};
   ended.report.outcome = Outcome::kFailed;
   ended.report.message = why;
@@ -56,7 +56,7 @@ void Machine::fail(uint32_t process, const std::string& why) const {
   on_event_(std::move(ended));
 }
 
-void Machine::start(const Process& process) {
+void ProcessPool::start(const Process& process) {
   if (process.kind == Kind::kPytest) {
     if (!slots_.contains(process.slot)) {
       open_pytest(process.slot, process.command);
@@ -70,9 +70,9 @@ void Machine::start(const Process& process) {
     return;
   }
   const std::string obstacle = find_obstacle(process.command);
-  Result<std::unique_ptr<Monitor>> monitor =
+  Result<std::unique_ptr<ProcessMonitor>> monitor =
       obstacle.empty() ? start_monitored(process)
-                       : Result<std::unique_ptr<Monitor>>(Status(Code::kNotFound, obstacle));
+                       : Result<std::unique_ptr<ProcessMonitor>>(Status(Code::kNotFound, obstacle));
   if (!monitor.ok()) {
     fail(process.id, monitor.status().message());
     return;
@@ -82,13 +82,13 @@ void Machine::start(const Process& process) {
       options_.on_output(id, stream, bytes);
     });
   }
-  Slot& slot = slots_[process.slot];
+  ProcessSlot& slot = slots_[process.slot];
   slot.monitor = std::move(*monitor);
   slot.process = process.id;
   slot.keeps_descendants = process.keeps_descendants;
 }
 
-ChildOptions Machine::child_options(const Command& command) const {
+ChildOptions ProcessPool::child_options(const Command& command) const {
   ChildOptions options;
   options.words = command.words;
   options.folder = command.folder;
@@ -98,7 +98,7 @@ ChildOptions Machine::child_options(const Command& command) const {
   return options;
 }
 
-Result<std::unique_ptr<Monitor>> Machine::start_monitored(const Process& process) const {
+Result<std::unique_ptr<ProcessMonitor>> ProcessPool::start_monitored(const Process& process) const {
   ChildOptions options = child_options(process.command);
   const std::string report_path = options_.folder + "/" + std::to_string(process.id) + ".json";
   if (process.kind == Kind::kSuite) {
@@ -110,10 +110,10 @@ Result<std::unique_ptr<Monitor>> Machine::start_monitored(const Process& process
   if (process.kind == Kind::kGtest) {
     options.words = GtestMonitor::words_of(process, report_path);
   }
-  options.errors = process.separates_errors ? Errors::kSeparate : Errors::kWithOutput;
+  options.errors = process.separates_errors ? StderrMode::kSeparate : StderrMode::kWithOutput;
   Result<Child> child = Child::start(options);
   RETURN_IF_ERROR(child);
-  std::unique_ptr<Monitor> monitor;
+  std::unique_ptr<ProcessMonitor> monitor;
   if (process.kind == Kind::kGtest) {
     monitor =
         std::make_unique<GtestMonitor>(std::move(*child), on_event_, process, report_path, now());
@@ -123,7 +123,7 @@ Result<std::unique_ptr<Monitor>> Machine::start_monitored(const Process& process
   return monitor;
 }
 
-void Machine::open_pytest(uint32_t slot, const Command& command, PytestOptions options) {
+void ProcessPool::open_pytest(uint32_t slot, const Command& command, PytestOptions options) {
   options.slot = slot;
   Result<std::unique_ptr<PytestMonitor>> monitor =
       PytestMonitor::start(child_options(command), options, on_event_);
@@ -135,12 +135,12 @@ void Machine::open_pytest(uint32_t slot, const Command& command, PytestOptions o
     (*monitor)->copy_output_to(
         [this](Stream stream, std::string_view bytes) { options_.on_output(0, stream, bytes); });
   }
-  Slot& opened = slots_[slot];
+  ProcessSlot& opened = slots_[slot];
   opened.pytest = monitor->get();
   opened.monitor = std::move(*monitor);
 }
 
-void Machine::end_fixtures(Fixtures which) const {
+void ProcessPool::end_fixtures(FixtureTeardown which) const {
   for (const auto& [id, slot] : slots_) {
     if (slot.pytest != nullptr) {
       slot.pytest->end_fixtures(which);
@@ -149,9 +149,9 @@ void Machine::end_fixtures(Fixtures which) const {
 }
 
 // Creates the stop file, which tells the pytest processes not to start any more tests.
-void Machine::stop() const { std::ofstream(stop_path(options_.folder)); }
+void ProcessPool::stop() const { std::ofstream(stop_path(options_.folder)); }
 
-void Machine::quit() const {
+void ProcessPool::quit() const {
   for (const auto& [id, slot] : slots_) {
     if (slot.pytest != nullptr) {
       slot.pytest->quit();
@@ -159,14 +159,14 @@ void Machine::quit() const {
   }
 }
 
-void Machine::quit(uint32_t slot) const {
+void ProcessPool::quit(uint32_t slot) const {
   const auto found = slots_.find(slot);
   if (found != slots_.end() && found->second.pytest != nullptr) {
     found->second.pytest->quit();
   }
 }
 
-void Machine::turn(Instant until) {
+void ProcessPool::turn(Instant until) {
   for (const auto& [id, slot] : slots_) {
     until = std::min(until, slot.ending ? slot.reads_until : slot.monitor->limit());
   }
@@ -178,7 +178,7 @@ void Machine::turn(Instant until) {
     (void)monitor->read(time);
   }
   for (auto at = slots_.begin(); at != slots_.end();) {
-    Slot& slot = at->second;
+    ProcessSlot& slot = at->second;
     if (!supervise(slot, time)) {
       ++at;
       continue;
@@ -194,12 +194,12 @@ void Machine::turn(Instant until) {
   }
 }
 
-void Machine::wait(Instant until) const {
+void ProcessPool::wait(Instant until) const {
   // poll() ignores negative descriptors.
   std::vector<pollfd> waits = {{options_.signals->requests(), POLLIN, 0},
                                {options_.signals->ends(), POLLIN, 0},
                                {options_.wake, POLLIN, 0}};
-  const auto add = [&waits](Monitor& monitor) {
+  const auto add = [&waits](ProcessMonitor& monitor) {
     for (const int each : {monitor.child().output(Stream::kOutput),
                            monitor.child().output(Stream::kErrors), monitor.messages()}) {
       if (each >= 0) {
@@ -219,7 +219,7 @@ void Machine::wait(Instant until) const {
   options_.signals->forget_ends();
 }
 
-bool Machine::supervise(Slot& slot, Instant now) const {
+bool ProcessPool::supervise(ProcessSlot& slot, Instant now) const {
   if (!slot.ending) {
     // Check for the exit before reading, so that the read sees everything that the process wrote.
     slot.ending = slot.monitor->child().ending();
@@ -238,13 +238,13 @@ bool Machine::supervise(Slot& slot, Instant now) const {
   return slot.ending && !may_have_more;
 }
 
-void Machine::signal(int number) const {
+void ProcessPool::signal(int number) const {
   for (const auto& [id, slot] : slots_) {
     slot.monitor->child().signal(number);
   }
 }
 
-void Machine::signal(uint32_t slot, int number) const {
+void ProcessPool::signal(uint32_t slot, int number) const {
   const auto found = slots_.find(slot);
   if (found != slots_.end()) {
     found->second.monitor->child().signal(number);

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Machine: runs processes on this machine and reports their events. Each process occupies a
+// ProcessPool: runs processes on this machine and reports their events. Each process occupies a
 // numbered slot, which the caller chooses.
 //
 // Each process gets its own process group. When the process exits, the whole group is killed.
-// Machine is a single-threaded event loop: turn() runs one iteration.
+// ProcessPool is a single-threaded event loop: turn() runs one iteration.
 #pragma once
 
 #include <cstdint>
@@ -20,11 +20,11 @@
 
 namespace quorate::runner {
 
-struct MachineOptions {
+struct ProcessPoolOptions {
   Environment environment;  // inherited by all tests
   std::string folder;       // for temporary files
   const Signals* signals = nullptr;
-  // Options for pytest processes. The field `slot` is ignored, because Machine sets it.
+  // Options for pytest processes. The field `slot` is ignored, because ProcessPool sets it.
   PytestOptions pytest = {};
   bool ends_daemons = false;  // kill the daemons that a pytest process leaves behind
   int wake = -1;              // turn() also returns when this descriptor is readable
@@ -32,9 +32,9 @@ struct MachineOptions {
   std::function<void(uint32_t process, Stream stream, std::string_view bytes)> on_output = {};
 };
 
-class Machine {
+class ProcessPool {
  public:
-  Machine(MachineOptions options, OnEvent on_event);
+  ProcessPool(ProcessPoolOptions options, OnEvent on_event);
 
   // Starts the process in process.slot. For pytest, passes the file to the slot's pytest process,
   // which is started first if necessary.
@@ -49,7 +49,7 @@ class Machine {
   void open_pytest(uint32_t slot, const Command& command, PytestOptions options);
   // Makes idle pytest processes tear down their fixtures. A process is idle while it waits for its
   // next test file. Call this when there is currently no file left to give them.
-  void end_fixtures(Fixtures which = Fixtures::kAll) const;
+  void end_fixtures(FixtureTeardown which = FixtureTeardown::kAll) const;
   // Makes pytest processes skip the tests that have not started yet.
   void stop() const;
   // Tells the pytest processes that no more files will come, so that they exit.
@@ -73,29 +73,30 @@ class Machine {
 
  private:
   // The state of one running process.
-  struct Slot {
-    std::unique_ptr<Monitor> monitor;
+  struct ProcessSlot {
+    std::unique_ptr<ProcessMonitor> monitor;
     PytestMonitor* pytest = nullptr;  // the same object as `monitor` if it is pytest; else null
     uint32_t process = 0;
     bool keeps_descendants = false;
-    std::optional<Ending> ending;
+    std::optional<ProcessExit> ending;
     Instant reads_until = Instant::never();  // deadline for reading after the exit
   };
 
   [[nodiscard]] ChildOptions child_options(const Command& command) const;
-  [[nodiscard]] Result<std::unique_ptr<Monitor>> start_monitored(const Process& process) const;
+  [[nodiscard]] Result<std::unique_ptr<ProcessMonitor>> start_monitored(
+      const Process& process) const;
   void fail(uint32_t process, const std::string& why) const;
   void wait(Instant until) const;
   // Reads the output of the slot's process and enforces its time limit. Returns true once the
   // process has exited and its output has been read.
-  [[nodiscard]] bool supervise(Slot& slot, Instant now) const;
+  [[nodiscard]] bool supervise(ProcessSlot& slot, Instant now) const;
 
-  const MachineOptions options_;
+  const ProcessPoolOptions options_;
   const OnEvent on_event_;
-  std::map<uint32_t, Slot> slots_;  // by Process::slot
+  std::map<uint32_t, ProcessSlot> slots_;  // by Process::slot
   // Finished processes whose background children, such as a fixture's server, must stay alive until
   // release(). The key is Process::id.
-  std::map<uint32_t, std::unique_ptr<Monitor>> kept_;
+  std::map<uint32_t, std::unique_ptr<ProcessMonitor>> kept_;
 };
 
 }  // namespace quorate::runner

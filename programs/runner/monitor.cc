@@ -12,8 +12,8 @@ constexpr int kPiecesMax = 16;
 
 // Compiles CTest's regular expressions. An invalid one is skipped and so never matches, as in
 // CTest. The user was already warned about it when the tests were listed.
-std::vector<Scanner> scanners_of(const std::vector<std::string>& texts) {
-  std::vector<Scanner> scanners;
+std::vector<PatternScanner> scanners_of(const std::vector<std::string>& texts) {
+  std::vector<PatternScanner> scanners;
   for (const std::string& text : texts) {
     Result<Pattern> pattern = Pattern::compile(text);
     if (pattern.ok()) {
@@ -23,19 +23,20 @@ std::vector<Scanner> scanners_of(const std::vector<std::string>& texts) {
   return scanners;
 }
 
-void feed(std::vector<Scanner>& scanners, std::string_view bytes) {
-  for (Scanner& each : scanners) {
+void feed(std::vector<PatternScanner>& scanners, std::string_view bytes) {
+  for (PatternScanner& each : scanners) {
     each.feed(bytes);
   }
 }
 
-bool any_found(std::vector<Scanner>& scanners) {
-  return std::any_of(scanners.begin(), scanners.end(), [](Scanner& each) { return each.finish(); });
+bool any_found(std::vector<PatternScanner>& scanners) {
+  return std::any_of(scanners.begin(), scanners.end(),
+                     [](PatternScanner& each) { return each.finish(); });
 }
 
 }  // namespace
 
-bool Monitor::read(Instant now) {
+bool ProcessMonitor::read(Instant now) {
   bool may_have_more = read_messages(now);
   for (const Stream stream : kStreams) {
     may_have_more = read_output(stream, now) || may_have_more;
@@ -43,7 +44,7 @@ bool Monitor::read(Instant now) {
   return may_have_more;
 }
 
-bool Monitor::read_output(Stream stream, Instant now) {
+bool ProcessMonitor::read_output(Stream stream, Instant now) {
   for (int pieces = 0; child_.output(stream) >= 0; ++pieces) {
     const auto bytes = pieces < kPiecesMax ? Child::read(child_.output(stream)) : std::nullopt;
     if (!bytes) {
@@ -65,14 +66,14 @@ bool Monitor::read_output(Stream stream, Instant now) {
   return false;
 }
 
-void Monitor::pass_limit(Instant /*now*/) {
+void ProcessMonitor::pass_limit(Instant /*now*/) {
   timed_out_ = true;
   limit_ = Instant::never();
   child_.signal(SIGKILL);
 }
 
 CommandMonitor::CommandMonitor(Child child, OnEvent on_event, const Process& process, Instant now)
-    : Monitor(std::move(child), std::move(on_event)),
+    : ProcessMonitor(std::move(child), std::move(on_event)),
       process_(process),
       began_(now),
       limit_length_(process.command.time_limit),
@@ -93,14 +94,14 @@ void CommandMonitor::take_output(std::string_view bytes, Instant now) {
   feed(limit_starts_, bytes);
   // CTest's TIMEOUT_AFTER_MATCH: when the output first matches, a new time limit replaces the old.
   if (std::any_of(limit_starts_.begin(), limit_starts_.end(),
-                  [](const Scanner& each) { return each.found(); })) {
+                  [](const PatternScanner& each) { return each.found(); })) {
     limit_starts_.clear();
     limit_length_ = process_.command.rules.limit_after_start;
     limit_ = limit_from(now, limit_length_);
   }
 }
 
-void CommandMonitor::end(Ending ending, Instant now) {
+void CommandMonitor::end(ProcessExit ending, Instant now) {
   const std::string error = child_.start_error();
   ending.timed_out = timed_out_;
   ending.could_not_start = !error.empty();
@@ -108,7 +109,7 @@ void CommandMonitor::end(Ending ending, Instant now) {
   ending.found_fail = any_found(fail_);
   ending.found_skip = any_found(skip_);
   Event result = {Event::Type::kResult, process_.id, now, process_.names.front()};
-  Report& report = result.report;
+  AttemptReport& report = result.report;
   report.duration = now - began_;
   report.code = code_of(ending);
   report.output = output_.text();

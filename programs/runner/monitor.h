@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Monitor: reads the output of a process and turns it into events. Each kind of process has a
-// subclass.
+// ProcessMonitor: reads the output of a process and turns it into events. Each kind of process has
+// a subclass.
 //
-// The runner's event loop (class Machine) calls a monitor when input is available, and passes the
-// current time. A monitor never blocks.
+// The runner's event loop (class ProcessPool) calls a monitor when input is available, and passes
+// the current time. A monitor never blocks.
 #pragma once
 
 #include <functional>
@@ -22,26 +22,26 @@ using OnEvent = std::function<void(Event)>;
 // Receives the output of a process as it arrives.
 using OnOutput = std::function<void(Stream stream, std::string_view bytes)>;
 
-class Monitor {
+class ProcessMonitor {
  public:
-  Monitor(Child child, OnEvent on_event)
+  ProcessMonitor(Child child, OnEvent on_event)
       : child_(std::move(child)), on_event_(std::move(on_event)) {}
-  virtual ~Monitor() = default;
+  virtual ~ProcessMonitor() = default;
 
   [[nodiscard]] Child& child() { return child_; }
   void copy_output_to(OnOutput on_output) { on_output_ = std::move(on_output); }
   // Reads the available input. Returns false once all pipes are at EOF.
   bool read(Instant now);
   // Returns the descriptor of a pipe on which the process sends protocol messages, as pytest does,
-  // or -1 if there is none. The Machine polls it along with the output pipes.
+  // or -1 if there is none. The ProcessPool polls it along with the output pipes.
   [[nodiscard]] virtual int messages() const { return -1; }
 
-  // Returns when the current time limit expires. The Machine then calls pass_limit(), which by
+  // Returns when the current time limit expires. The ProcessPool then calls pass_limit(), which by
   // default kills the process.
   [[nodiscard]] virtual Instant limit() const { return limit_; }
   virtual void pass_limit(Instant now);
   // Called when the process has exited and all its output has been read.
-  virtual void end(Ending ending, Instant now) = 0;
+  virtual void end(ProcessExit ending, Instant now) = 0;
 
   void set_left_behind() { left_behind_ = true; }
 
@@ -74,11 +74,11 @@ class Monitor {
 
 // Monitors a process that runs a single test. As in CTest, the exit status and optional patterns in
 // the output decide whether the test has passed.
-class CommandMonitor : public Monitor {
+class CommandMonitor : public ProcessMonitor {
  public:
   CommandMonitor(Child child, OnEvent on_event, const Process& process, Instant now);
 
-  void end(Ending ending, Instant now) override;
+  void end(ProcessExit ending, Instant now) override;
 
  private:
   void take_output(std::string_view bytes, Instant now) override;
@@ -86,11 +86,11 @@ class CommandMonitor : public Monitor {
   const Process process_;
   const Instant began_;
   Duration limit_length_;
-  Output output_;
-  std::vector<Scanner> pass_;
-  std::vector<Scanner> fail_;
-  std::vector<Scanner> skip_;
-  std::vector<Scanner> limit_starts_;
+  TruncatedOutput output_;
+  std::vector<PatternScanner> pass_;
+  std::vector<PatternScanner> fail_;
+  std::vector<PatternScanner> skip_;
+  std::vector<PatternScanner> limit_starts_;
 };
 
 // Returns a message such as "it did not end within 5 s".

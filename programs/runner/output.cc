@@ -11,7 +11,7 @@ constexpr size_t kTailBytes = 48 * 1024;
 
 }  // namespace
 
-void Output::add(std::string_view bytes) {
+void TruncatedOutput::add(std::string_view bytes) {
   total_ += bytes.size();
   const size_t room = std::min(kHeadBytes - head_.size(), bytes.size());
   head_.append(bytes.substr(0, room));
@@ -23,7 +23,7 @@ void Output::add(std::string_view bytes) {
   }
 }
 
-std::string Output::text() const {
+std::string TruncatedOutput::text() const {
   const size_t tail = std::min(tail_.size(), kTailBytes);
   const uint64_t left_out = total_ - head_.size() - tail;
   std::string text = head_;

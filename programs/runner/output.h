@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Output: keeps the beginning and the end of a test's output. A test may write gigabytes, but the
-// first and last lines explain most failures.
+// TruncatedOutput: keeps the beginning and the end of a test's output. A test may write gigabytes,
+// but the first and last lines explain most failures.
 #pragma once
 
 #include <cstdint>
@@ -9,12 +9,12 @@
 
 namespace quorate::runner {
 
-class Output {
+class TruncatedOutput {
  public:
   void add(std::string_view bytes);
   [[nodiscard]] std::string text() const;
   [[nodiscard]] bool empty() const { return head_.empty(); }
-  void clear() { *this = Output(); }
+  void clear() { *this = TruncatedOutput(); }
 
  private:
   std::string head_;

@@ -140,8 +140,8 @@ Result<std::vector<ListedCase>> read_gtest_list(std::string_view text) {
   return cases;
 }
 
-Result<Found> find_gtest(const ProgramOptions& options) {
-  Found found;
+Result<DiscoveredTests> find_gtest(const ProgramOptions& options) {
+  DiscoveredTests found;
   for (const std::string& path : options.programs) {
     std::error_code error;
     Command program;
@@ -154,7 +154,7 @@ Result<Found> find_gtest(const ProgramOptions& options) {
     const std::string list = options.folder + "/list.json";
     Command lister = program;
     lister.words.insert(lister.words.end(), {"--gtest_list_tests", "--gtest_output=json:" + list});
-    const Result<Captured> captured = capture(lister);
+    const Result<CapturedOutput> captured = capture(lister);
     RETURN_IF_ERROR(captured);
     const Result<std::string> text = read_text(list);
     const Result<std::vector<ListedCase>> cases =
@@ -187,8 +187,8 @@ Result<Found> find_gtest(const ProgramOptions& options) {
   return found;
 }
 
-Result<Found> read_list(std::string_view text, Duration time_limit) {
-  Found found;
+Result<DiscoveredTests> read_list(std::string_view text, Duration time_limit) {
+  DiscoveredTests found;
   for (size_t number = 1; !text.empty(); ++number) {
     const size_t end = text.find('\n');
     std::string line(text.substr(0, end));

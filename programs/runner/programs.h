@@ -18,7 +18,7 @@ struct ProgramOptions {
   bool alone = false;
 };
 
-[[nodiscard]] Result<Found> find_gtest(const ProgramOptions& options);
+[[nodiscard]] Result<DiscoveredTests> find_gtest(const ProgramOptions& options);
 
 // A test in the report that `--gtest_list_tests --gtest_output=json:FILE` writes.
 struct ListedCase {
@@ -30,6 +30,6 @@ struct ListedCase {
 // Parses a file for `quorate test list`. Each line is one test: a shell command or a JSON object.
 // The object's fields are name, command, cwd, env, timeout, needs, and either junit or tap. A test
 // passes with exit code 0, and counts as skipped with exit code 77.
-[[nodiscard]] Result<Found> read_list(std::string_view text, Duration time_limit);
+[[nodiscard]] Result<DiscoveredTests> read_list(std::string_view text, Duration time_limit);
 
 }  // namespace quorate::runner

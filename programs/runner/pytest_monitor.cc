@@ -37,8 +37,8 @@ Outcome outcome_of(std::string_view word) {
   return Outcome::kFailed;
 }
 
-Report report_from(const json::object& message) {
-  Report report;
+AttemptReport report_from(const json::object& message) {
+  AttemptReport report;
   report.outcome = outcome_of(text_of(message, "outcome"));
   report.duration = from_seconds(number_of(message, "seconds"));
   report.message = text_of(message, "message");
@@ -76,9 +76,9 @@ json::object settings_of(const PytestOptions& options, int reading, int writing)
 }
 
 // Reads the results of a single-process pytest run, as written by Observer in quorate_pytest.py.
-class ObservedPytest final : public Reader {
+class ObservedPytest final : public ReportReader {
  public:
-  using Reader::Reader;
+  using ReportReader::ReportReader;
 
   Status take_report(const std::string& text) override {
     for (const std::string& line : lines_of(text)) {
@@ -101,7 +101,7 @@ class ObservedPytest final : public Reader {
       return Status::success();
     }
     for (const std::string& name : running_) {
-      Report report = failure("pytest ended while this test was running");
+      AttemptReport report = failure("pytest ended while this test was running");
       report.outcome = Outcome::kCrashed;
       options_.on_result(name, std::move(report));
     }
@@ -122,13 +122,13 @@ const Adapter kPytestAdapter = {
 
 std::string stop_path(const std::string& folder) { return folder + "/stop"; }
 
-std::optional<PlainRun> find_plain_run(const std::string& folder) {
+std::optional<SingleProcessRun> find_plain_run(const std::string& folder) {
   const json::object note = object_from(text_or_nothing(folder + "/plain"));
   if (note.empty()) {
     return std::nullopt;
   }
-  return PlainRun{text_of(note, "reason"), text_of(note, "root"),
-                  "QUORATE_PYTEST_START=" + text_of(note, "start")};
+  return SingleProcessRun{text_of(note, "reason"), text_of(note, "root"),
+                          "QUORATE_PYTEST_START=" + text_of(note, "start")};
 }
 
 // Makes pytest load our plugin, which writes the results to `report_path`. Only the main pytest
@@ -174,7 +174,7 @@ Result<std::unique_ptr<PytestMonitor>> PytestMonitor::start(ChildOptions child,
 
 PytestMonitor::PytestMonitor(Child child, OnEvent on_event, Descriptor to_worker,
                              Descriptor from_worker)
-    : Monitor(std::move(child), std::move(on_event)),
+    : ProcessMonitor(std::move(child), std::move(on_event)),
       to_worker_(std::move(to_worker)),
       from_worker_(std::move(from_worker)) {}
 
@@ -213,10 +213,10 @@ void PytestMonitor::send_next() {
         {"without", files_.back().without_names}});
 }
 
-void PytestMonitor::end_fixtures(Fixtures which) {
+void PytestMonitor::end_fixtures(FixtureTeardown which) {
   if (asks_for_next_) {
     asks_for_next_ = false;  // the process tears down its fixtures and keeps waiting
-    send({{"type", which == Fixtures::kAll ? "idle" : "hold"}});
+    send({{"type", which == FixtureTeardown::kAll ? "idle" : "hold"}});
   }
 }
 
@@ -304,7 +304,7 @@ void PytestMonitor::pass_limit(Instant now) {
   was_aborted_ = true;
 }
 
-void PytestMonitor::end(Ending ending, Instant now) {
+void PytestMonitor::end(ProcessExit ending, Instant now) {
   ending.timed_out = timed_out_;
   Event ended = {Event::Type::kEnded, 0, now, {}, {}, {}, ending};
   ended.report.output = output_.text();

@@ -29,31 +29,32 @@ struct PytestOptions {
 };
 
 // Selects the fixtures that a pytest process tears down while it waits for its next test file.
-enum class Fixtures : uint8_t {
+enum class FixtureTeardown : uint8_t {
   kAll,
   kNotOfSession,  // keep the expensive session fixtures, as more files may come
 };
 
-// Returns the path of the file that Machine::stop() creates. While it exists, pytest processes
+// Returns the path of the file that ProcessPool::stop() creates. While it exists, pytest processes
 // start no more tests.
 [[nodiscard]] std::string stop_path(const std::string& folder);
 
-// PlainRun: says that all tests must run in a single, ordinary pytest process instead of in
+// Says that all tests must run in a single, ordinary pytest process instead of in
 // parallel. Our pytest plugin writes this information to a file.
-struct PlainRun {
+struct SingleProcessRun {
   std::string reason;    // why parallel execution is unsafe; empty if the user disabled it
   std::string root;      // the directory of the project's pytest configuration, or ""
   std::string variable;  // "NAME=value": lets a worker compare its pytest with the client's
 };
-// Returns the PlainRun that our pytest plugin has saved in `folder`, or nullopt if there is none.
-[[nodiscard]] std::optional<PlainRun> find_plain_run(const std::string& folder);
+// Returns the SingleProcessRun that our pytest plugin has saved in `folder`, or nullopt if there is
+// none.
+[[nodiscard]] std::optional<SingleProcessRun> find_plain_run(const std::string& folder);
 
 // Changes `environment` so that an ordinary pytest process loads our plugin from `folder`. The
 // plugin then only records the results, in the file `report_path`.
 void observe_pytest(Environment& environment, const std::string& folder,
                     const std::string& report_path);
 
-class PytestMonitor : public Monitor {
+class PytestMonitor : public ProcessMonitor {
  public:
   // Adds the plugin and the message pipes to `child`, and starts the process.
   [[nodiscard]] static Result<std::unique_ptr<PytestMonitor>> start(ChildOptions child,
@@ -63,13 +64,13 @@ class PytestMonitor : public Monitor {
   // Queues a test file, which is sent to the worker as soon as the worker is ready.
   void give(const Process& process);
   // If the worker is waiting for a file, tells it to tear down its fixtures.
-  void end_fixtures(Fixtures which);
+  void end_fixtures(FixtureTeardown which);
   // Tells the worker to exit once it is idle.
   void quit();
 
   [[nodiscard]] int messages() const override { return from_worker_.get(); }
   void pass_limit(Instant now) override;
-  void end(Ending ending, Instant now) override;
+  void end(ProcessExit ending, Instant now) override;
 
  private:
   PytestMonitor(Child child, OnEvent on_event, Descriptor to_worker, Descriptor from_worker);
@@ -82,14 +83,14 @@ class PytestMonitor : public Monitor {
 
   Descriptor to_worker_;
   Descriptor from_worker_;
-  // The ID of the test run. It is put into Report::group of the events that belong to no test file,
-  // such as the process's log, so that the receiver can tell which run they belong to.
+  // The ID of the test run. It is put into AttemptReport::group of the events that belong to no
+  // test file, such as the process's log, so that the receiver can tell which run they belong to.
   std::string run_;
   std::string line_;           // an incomplete message
   std::deque<Process> files_;  // queued by give(); the first is running if has_begun_
   std::string name_;           // name of the running test
   // The output that has bypassed pytest's capturing since the last test started.
-  Output output_;
+  TruncatedOutput output_;
   bool has_begun_ = false;
   bool was_ready_ = false;  // the worker has sent "ready" at least once
   bool is_waiting_ = false;

@@ -61,7 +61,7 @@ std::vector<json::object> objects_of(const std::string& text) {
   return objects;
 }
 
-void take_in(const Record& record, History& history) {
+void take_in(const LedgerRecord& record, TestHistory& history) {
   // A test that did not run has no duration, and must not lower the mean.
   const Duration took = record.report().duration;
   if (took > Duration()) {
@@ -88,7 +88,7 @@ bool PastResult::has_failed() const {
          outcome == name_of(Outcome::kTimedOut) || outcome == name_of(Outcome::kLost);
 }
 
-std::string Store::user_cache() {
+std::string HistoryStore::user_cache() {
   const char* const cache = std::getenv("XDG_CACHE_HOME");
   if (cache != nullptr && *cache == '/') {
     return cache;
@@ -97,14 +97,14 @@ std::string Store::user_cache() {
   return std::string(home == nullptr ? "/tmp" : home) + "/.cache";
 }
 
-Store::Store(const std::string& cache, const std::string& project)
+HistoryStore::HistoryStore(const std::string& cache, const std::string& project)
     : folder_((fs::path(cache) / "quorate" / "tests" / name_of_project(project)).string()) {
   load();
 }
 
-void Store::load() {
+void HistoryStore::load() {
   for (const json::object& line : objects_of(text_or_nothing(fs::path(folder_) / "times.jsonl"))) {
-    History& history = suites_[text_of(line, "suite")][text_of(line, "test")];
+    TestHistory& history = suites_[text_of(line, "suite")][text_of(line, "test")];
     history.mean = from_seconds(number_of(line, "seconds"));
     history.runs = static_cast<uint32_t>(number_of(line, "runs"));
     history.failures = static_cast<uint32_t>(number_of(line, "failures"));
@@ -113,13 +113,14 @@ void Store::load() {
   }
 }
 
-const std::map<std::string, History, std::less<>>& Store::tests_of(std::string_view suite) const {
-  static const std::map<std::string, History, std::less<>> kNone;
+const std::map<std::string, TestHistory, std::less<>>& HistoryStore::tests_of(
+    std::string_view suite) const {
+  static const std::map<std::string, TestHistory, std::less<>> kNone;
   const auto found = suites_.find(suite);
   return found == suites_.end() ? kNone : found->second;
 }
 
-const History* Store::find(std::string_view suite, std::string_view test) const {
+const TestHistory* HistoryStore::find(std::string_view suite, std::string_view test) const {
   const auto& tests = tests_of(suite);
   const auto found = tests.find(test);
   if (found == tests.end()) {
@@ -128,7 +129,7 @@ const History* Store::find(std::string_view suite, std::string_view test) const 
   return &found->second;
 }
 
-std::vector<std::string> Store::suites() const {
+std::vector<std::string> HistoryStore::suites() const {
   std::vector<std::string> names;
   for (const auto& [suite, tests] : suites_) {
     names.push_back(suite);
@@ -136,9 +137,9 @@ std::vector<std::string> Store::suites() const {
   return names;
 }
 
-Status Store::learn(const std::string& suite, const std::vector<Record>& records) {
+Status HistoryStore::learn(const std::string& suite, const std::vector<LedgerRecord>& records) {
   auto& tests = suites_[suite];
-  for (const Record& record : records) {
+  for (const LedgerRecord& record : records) {
     if (record.is_done) {
       take_in(record, tests[record.name]);
     }
@@ -159,7 +160,7 @@ Status Store::learn(const std::string& suite, const std::vector<Record>& records
   return write("times.jsonl", text);
 }
 
-Status Store::write(const std::string& name, std::string_view text) const {
+Status HistoryStore::write(const std::string& name, std::string_view text) const {
   std::error_code error;
   fs::create_directories(folder_, error);
   const fs::path path = fs::path(folder_) / name;
@@ -178,7 +179,7 @@ Status Store::write(const std::string& name, std::string_view text) const {
   return Status();
 }
 
-std::vector<uint32_t> Store::runs() const {
+std::vector<uint32_t> HistoryStore::runs() const {
   std::vector<uint32_t> numbers;
   std::error_code error;
   for (const auto& entry : fs::directory_iterator(folder_, error)) {
@@ -193,16 +194,16 @@ std::vector<uint32_t> Store::runs() const {
   return numbers;
 }
 
-std::string Store::next_run() const {
+std::string HistoryStore::next_run() const {
   const std::vector<uint32_t> all = runs();
   return std::to_string(all.empty() ? 1 : all.back() + 1);
 }
 
-std::string Store::path_of_results(const std::string& id) const {
+std::string HistoryStore::path_of_results(const std::string& id) const {
   return (fs::path(folder_) / (file_of_run(id) + ".jsonl")).string();
 }
 
-Status Store::add_run(const PastRun& run, const std::string& lines) {
+Status HistoryStore::add_run(const PastRun& run, const std::string& lines) {
   json::array words;
   for (const std::string& word : run.words) {
     words.emplace_back(word);
@@ -229,7 +230,7 @@ Status Store::add_run(const PastRun& run, const std::string& lines) {
   return Status::success();
 }
 
-Result<PastRun> Store::run(const std::string& id) const {
+Result<PastRun> HistoryStore::run(const std::string& id) const {
   const std::vector<uint32_t> all = runs();
   if (all.empty()) {
     return Status(Code::kNotFound, "no tests have been run in this folder");

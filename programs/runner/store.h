@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Store keeps the history of a project's test runs: the duration and failure count of each test,
-// and the results of recent runs.
+// HistoryStore keeps the history of a project's test runs: the duration and failure count of each
+// test, and the results of recent runs.
 //
 // Each project has its own directory in the user's cache. If that directory is deleted, the next
 // run merely schedules its tests less efficiently. The files are:
@@ -25,7 +25,7 @@
 namespace quorate::runner {
 
 // The statistics of one test over many runs.
-struct History {
+struct TestHistory {
   Duration mean;  // exponential moving average
   uint32_t runs = 0;
   uint32_t failures = 0;
@@ -60,22 +60,22 @@ struct PastRun {
   std::string nodes = {};  // cluster addresses: "HOST:PORT,..."
 };
 
-class Store {
+class HistoryStore {
  public:
   // `project` is the absolute path of the project. `cache` is the user's cache directory.
-  Store(const std::string& cache, const std::string& project);
+  HistoryStore(const std::string& cache, const std::string& project);
   // $XDG_CACHE_HOME, or ~/.cache.
   [[nodiscard]] static std::string user_cache();
 
   // Returns the history of a test, or null if it has none. `suite` names the tool and, for ctest,
   // the build tree, because different trees may have tests with the same name.
-  [[nodiscard]] const History* find(std::string_view suite, std::string_view test) const;
-  [[nodiscard]] const std::map<std::string, History, std::less<>>& tests_of(
+  [[nodiscard]] const TestHistory* find(std::string_view suite, std::string_view test) const;
+  [[nodiscard]] const std::map<std::string, TestHistory, std::less<>>& tests_of(
       std::string_view suite) const;
   [[nodiscard]] std::vector<std::string> suites() const;
 
   // Adds the results of a run to the history, and writes the history to disk.
-  [[nodiscard]] Status learn(const std::string& suite, const std::vector<Record>& records);
+  [[nodiscard]] Status learn(const std::string& suite, const std::vector<LedgerRecord>& records);
   // Stores a run and removes the oldest ones. `lines` are its results as JSON lines.
   [[nodiscard]] Status add_run(const PastRun& run, const std::string& lines);
   // Returns the ID for the next run.
@@ -91,7 +91,7 @@ class Store {
   [[nodiscard]] Status write(const std::string& name, std::string_view text) const;
 
   std::string folder_;
-  std::map<std::string, std::map<std::string, History, std::less<>>, std::less<>> suites_;
+  std::map<std::string, std::map<std::string, TestHistory, std::less<>>, std::less<>> suites_;
 };
 
 }  // namespace quorate::runner

@@ -8,8 +8,8 @@
 namespace quorate::runner {
 namespace {
 
-Record recorded(const std::string& name, int64_t millis, std::vector<Outcome> outcomes) {
-  Record record;
+LedgerRecord recorded(const std::string& name, int64_t millis, std::vector<Outcome> outcomes) {
+  LedgerRecord record;
   record.name = name;
   record.is_done = true;
   for (const Outcome outcome : outcomes) {
@@ -26,7 +26,7 @@ TEST(store, persists_test_durations_and_past_runs) {
   std::filesystem::remove_all(cache);
   const std::string name = "a \"b\"\n::c";
   {
-    Store store(cache, "/some/project");
+    HistoryStore store(cache, "/some/project");
     EXPECT_FALSE(store.run("").ok());
     EXPECT_TRUE(store.learn("s", {recorded(name, 400, {Outcome::kPassed})}).ok());
     EXPECT_TRUE(store.learn("s", {recorded(name, 800, {Outcome::kFailed, Outcome::kPassed})}).ok());
@@ -39,14 +39,14 @@ TEST(store, persists_test_durations_and_past_runs) {
                       .ok());
     }
   }
-  const Store store(cache, "/some/project");
-  const History* history = store.find("s", name);
+  const HistoryStore store(cache, "/some/project");
+  const TestHistory* history = store.find("s", name);
   ASSERT_NE(history, nullptr);
   EXPECT_EQ(history->mean, Duration::millis(500));
   EXPECT_EQ(history->runs, 2U);
   EXPECT_EQ(history->flaky, 1U);
   EXPECT_EQ(store.find("other", name), nullptr);
-  EXPECT_EQ(Store(cache, "/other/project").find("s", name), nullptr);
+  EXPECT_EQ(HistoryStore(cache, "/other/project").find("s", name), nullptr);
   const Result<PastRun> run = store.run("");
   ASSERT_TRUE(run.ok());
   EXPECT_EQ(run->id, "25");
@@ -63,7 +63,7 @@ TEST(store, only_the_user_can_read_the_key_of_a_run) {
   namespace fs = std::filesystem;
   const std::string cache = ::testing::TempDir() + "quorate_store_key";
   fs::remove_all(cache);
-  Store store(cache, "/some/project");
+  HistoryStore store(cache, "/some/project");
   ASSERT_TRUE(
       store.add_run({"1", {"list", "x"}, "today", "1 passed", {}, "run", "pool", "key"}, "").ok());
   size_t files = 0;

@@ -19,9 +19,10 @@ constexpr uint32_t kNotFoundCode = 127;  // as in shells
 
 }  // namespace
 
-Result<std::unique_ptr<Monitor>> SuiteMonitor::start(ChildOptions child, const Process& process,
-                                                     const std::string& report_path,
-                                                     OnEvent on_event, Instant now) {
+Result<std::unique_ptr<ProcessMonitor>> SuiteMonitor::start(ChildOptions child,
+                                                            const Process& process,
+                                                            const std::string& report_path,
+                                                            OnEvent on_event, Instant now) {
   const Adapter* const adapter = find_adapter(process.command.adapter);
   if (adapter == nullptr) {
     return Status(Code::kInvalidArgument,
@@ -36,7 +37,7 @@ Result<std::unique_ptr<Monitor>> SuiteMonitor::start(ChildOptions child, const P
   // Remove a stale report, which a killed worker may have left at the same path.
   (void)std::remove(report_path.c_str());
   Files old_reports = find_reports(process, report_path);
-  child.errors = adapter->reads_errors ? Errors::kWithOutput : Errors::kSeparate;
+  child.errors = adapter->reads_errors ? StderrMode::kWithOutput : StderrMode::kSeparate;
   Result<Child> started = Child::start(child);
   RETURN_IF_ERROR(started);
   std::unique_ptr<SuiteMonitor> monitor(
@@ -46,14 +47,14 @@ Result<std::unique_ptr<Monitor>> SuiteMonitor::start(ChildOptions child, const P
   monitor->old_reports_ = std::move(old_reports);
   monitor->reader_ =
       adapter->make_reader({process.file, process.folder, child.words, child.environment,
-                            [self = monitor.get()](std::string name, Report report) {
+                            [self = monitor.get()](std::string name, AttemptReport report) {
                               self->take_result(std::move(name), std::move(report));
                             }});
-  return std::unique_ptr<Monitor>(std::move(monitor));
+  return std::unique_ptr<ProcessMonitor>(std::move(monitor));
 }
 
 SuiteMonitor::SuiteMonitor(Child child, OnEvent on_event, Process process, Instant now)
-    : Monitor(std::move(child), std::move(on_event)),
+    : ProcessMonitor(std::move(child), std::move(on_event)),
       process_(std::move(process)),
       began_(now),
       now_(now) {
@@ -114,7 +115,7 @@ void SuiteMonitor::take_line() {
 
 // Emits the result of one test. If the suite reports a name more than once, later results get the
 // suffix " #2", " #3" and so on; otherwise they would be mistaken for retries of the first test.
-void SuiteMonitor::take_result(std::string name, Report report) {
+void SuiteMonitor::take_result(std::string name, AttemptReport report) {
   for (const std::string given = name; counts_.contains(name);) {
     name = given + " #" + std::to_string(++counts_[given]);
   }
@@ -151,7 +152,7 @@ Status SuiteMonitor::read_reports() {
   return Status();
 }
 
-void SuiteMonitor::end(Ending ending, Instant now) {
+void SuiteMonitor::end(ProcessExit ending, Instant now) {
   now_ = now;
   if (!line_.empty()) {
     take_line();
@@ -162,7 +163,7 @@ void SuiteMonitor::end(Ending ending, Instant now) {
   }
   ending.timed_out = timed_out_;
   Event ended = {Event::Type::kEnded, process_.id, now, {}, {}, {}, ending};
-  Report& report = ended.report;
+  AttemptReport& report = ended.report;
   judge(process_.command.rules, ending, report);
   report.duration = now - began_;
   report.code = code_of(ending);
@@ -175,7 +176,7 @@ void SuiteMonitor::end(Ending ending, Instant now) {
     report.message = time_limit_message(process_.command.time_limit);
   } else if (!status.ok() && (report.outcome == Outcome::kPassed ||
                               (report.outcome == Outcome::kFailed && !counts_.empty()))) {
-    Report missing = report;
+    AttemptReport missing = report;
     missing.outcome = Outcome::kFailed;
     missing.message = status.message();
     take_result(process_.file, std::move(missing));

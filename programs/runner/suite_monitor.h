@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// SuiteMonitor: monitors an external test tool that runs many tests in one command. A Reader for
-// that tool extracts the result of each test. The command's exit status is reported separately.
+// SuiteMonitor: monitors an external test tool that runs many tests in one command. A ReportReader
+// for that tool extracts the result of each test. The command's exit status is reported separately.
 #pragma once
 
 #include <array>
@@ -14,28 +14,28 @@
 
 namespace quorate::runner {
 
-class SuiteMonitor : public Monitor {
+class SuiteMonitor : public ProcessMonitor {
  public:
   // Starts the command. If its arguments contain the placeholder kReportFile, the temporary path
   // `report_path` replaces it.
-  [[nodiscard]] static Result<std::unique_ptr<Monitor>> start(ChildOptions child,
-                                                              const Process& process,
-                                                              const std::string& report_path,
-                                                              OnEvent on_event, Instant now);
+  [[nodiscard]] static Result<std::unique_ptr<ProcessMonitor>> start(ChildOptions child,
+                                                                     const Process& process,
+                                                                     const std::string& report_path,
+                                                                     OnEvent on_event, Instant now);
   ~SuiteMonitor() override;
 
-  void end(Ending ending, Instant now) override;
+  void end(ProcessExit ending, Instant now) override;
 
  private:
   // A fingerprint of a report file, taken before and after the command to detect whether the
   // command wrote the file. The contents alone are not enough, because a new report may equal the
   // old one. Timestamps alone are not enough, because `touch` changes them.
-  struct Stamp {
+  struct FileFingerprint {
     std::array<int64_t, 3> identity = {};  // inode number and birth time
     std::array<int64_t, 2> changed = {};   // ctime, which programs cannot set
     size_t contents = 0;                   // a hash
   };
-  using Files = std::map<std::string, Stamp>;  // by path
+  using Files = std::map<std::string, FileFingerprint>;  // by path
 
   SuiteMonitor(Child child, OnEvent on_event, Process process, Instant now);
 
@@ -43,7 +43,7 @@ class SuiteMonitor : public Monitor {
   void take_output(std::string_view bytes, Instant now) override;
   void take_errors(std::string_view bytes, Instant now) override;
   void take_line();
-  void take_result(std::string name, Report report);
+  void take_result(std::string name, AttemptReport report);
   [[nodiscard]] Status read_reports();
 
   const Process process_;
@@ -52,10 +52,10 @@ class SuiteMonitor : public Monitor {
   bool is_tool_ = false;  // an adapter built the command, not the user
   std::string report_path_;
   Files old_reports_;
-  std::unique_ptr<Reader> reader_;
+  std::unique_ptr<ReportReader> reader_;
   std::string line_;
   // The command's output, except for the machine-readable lines that reader_ has consumed.
-  Output output_;
+  TruncatedOutput output_;
   std::map<std::string, uint32_t> counts_;  // number of results per name
 };
 

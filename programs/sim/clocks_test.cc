@@ -25,12 +25,12 @@ class clocks : public ::testing::Test {
     }
     run(Duration::seconds(2));
   }
-  void end(NodeId id) { all.end(id, Cluster::End::kKill); }
+  void end(NodeId id) { all.end(id, Cluster::CrashKind::kKill); }
   void put(NodeId at, const std::string& key, Duration ttl) {
     bool done = false;
-    all.frontend<StoreFrontend>(at)->api().write(
-        kv::Put{.key = key, .value = "v", .lifetime = kv::Lifetime::lasting(ttl)}, {},
-        [&done](const Result<kv::Written>& written, const state::Origin&) {
+    all.frontend<KvFrontend>(at)->api().write(
+        kv::Put{.key = key, .value = "v", .lifetime = kv::Expiration::lasting(ttl)}, {},
+        [&done](const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
           EXPECT_TRUE(written.ok()) << written.status().to_string();
           done = true;
         });
@@ -39,9 +39,10 @@ class clocks : public ::testing::Test {
   }
   bool is_there(NodeId at, const std::string& key) {
     Status said(Code::kTimeout, "nothing was said");
-    all.frontend<StoreFrontend>(at)->api().get(
-        {{}, key}, {},
-        [&said](const Result<kv::Found>& found, const state::Origin&) { said = found.status(); });
+    all.frontend<KvFrontend>(at)->api().get(
+        {{}, key}, {}, [&said](const Result<kv::GetResult>& found, const state::AnswerOrigin&) {
+          said = found.status();
+        });
     run(Duration::millis(500));
     EXPECT_TRUE(said.ok() || said.code() == Code::kNotFound) << said.to_string();
     return said.ok();
@@ -56,7 +57,7 @@ class clocks : public ::testing::Test {
     }
   }
 
-  const Plan plan = parse_plan("test", "nodes 3\ngroups 1\nstore_clients 1\n").value();
+  const SimulationPlan plan = parse_plan("test", "nodes 3\ngroups 1\nstore_clients 1\n").value();
   World world{11};
   Cluster all{world, plan, simulated_services()};
 };
@@ -99,7 +100,7 @@ class old_copy : public ::testing::Test {
     registers.start();
   }
   void run(Duration span) { world.run_until(world.now() + span); }
-  void end(uint32_t id) { all.end(NodeId(id), Cluster::End::kKill); }
+  void end(uint32_t id) { all.end(NodeId(id), Cluster::CrashKind::kKill); }
   void start(uint32_t id) { ASSERT_TRUE(all.start(NodeId(id))); }
   DiskImage::Copy copy_of(uint32_t id) {
     end(id);
@@ -130,10 +131,10 @@ class old_copy : public ::testing::Test {
   static constexpr const char* kPlan =
       "nodes 3\ngroups 1\nthink 5ms\nsegment_bytes 65536\ncached_bytes 4096\nchunk_bytes 1024\n"
       "keys 64\nvalue_bytes 300\nreads_percent 10\n";
-  const Plan plan;
+  const SimulationPlan plan;
   World world{7};
   Cluster all{world, plan};
-  Registers registers{all};
+  RegisterWorkload registers{all};
 };
 
 // Two nodes acknowledge entries after a disk copy is taken. One is then restored from the copy

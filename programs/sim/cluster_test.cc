@@ -29,20 +29,20 @@ class cluster : public ::testing::Test {
   ~cluster() override { all.end_all(); }
   void run(Duration span) { world.run_until(world.now() + span); }
 
-  Plan plan = parse_plan("test",
-                         "nodes 3\ngroups 1\nthink 5ms\nsnapshot_log_bytes 8192\n"
-                         "segment_bytes 65536\ncached_bytes 4096\nchunk_bytes 1024\n"
-                         "keys 64\nvalue_bytes 300\nreads_percent 10\n")
-                  .value();
+  SimulationPlan plan = parse_plan("test",
+                                   "nodes 3\ngroups 1\nthink 5ms\nsnapshot_log_bytes 8192\n"
+                                   "segment_bytes 65536\ncached_bytes 4096\nchunk_bytes 1024\n"
+                                   "keys 64\nvalue_bytes 300\nreads_percent 10\n")
+                            .value();
   World world{7};
   Cluster all{world, plan};
-  Registers registers{all};
+  RegisterWorkload registers{all};
   const NodeId late{3};
 };
 
 TEST_F(cluster, a_read_error_during_snapshot_installation_stops_the_node_cleanly) {
   run(Duration::seconds(2));
-  all.end(late, Cluster::End::kKill);
+  all.end(late, Cluster::CrashKind::kKill);
   run(Duration::seconds(4));  // long enough for the other nodes to compact their logs
   ASSERT_TRUE(all.start(late));
   DiskModel failing = plan.disk;
@@ -59,7 +59,7 @@ TEST_F(cluster, a_read_error_during_snapshot_installation_stops_the_node_cleanly
   EXPECT_EQ(read.machine, nullptr) << "half a machine answers nothing";
 
   all.disk(late).set_model(plan.disk);
-  all.end(late, Cluster::End::kKill);
+  all.end(late, Cluster::CrashKind::kKill);
   run(Duration::seconds(4));  // the snapshot that it received is outdated by then
   ASSERT_TRUE(all.start(late));
   run(Duration::seconds(3));
@@ -74,13 +74,13 @@ TEST_F(cluster, a_read_error_during_snapshot_installation_stops_the_node_cleanly
 TEST_F(cluster, a_node_that_loses_power_while_it_recovers_starts_again) {
   run(Duration::seconds(2));
   for (uint64_t operations = 1; operations <= 60; ++operations) {
-    all.end(late, Cluster::End::kKill);
+    all.end(late, Cluster::CrashKind::kKill);
     all.disk(late).arm_freeze(operations);
     (void)all.start(late);
     run(Duration::millis(600));
     all.disk(late).arm_freeze(0);
     if (!all.running(late)) {
-      all.end(late, Cluster::End::kKill);
+      all.end(late, Cluster::CrashKind::kKill);
       ASSERT_TRUE(all.start(late)) << "after " << operations;
     }
     ASSERT_EQ(all.complaint(), "") << "after " << operations;
@@ -89,10 +89,10 @@ TEST_F(cluster, a_node_that_loses_power_while_it_recovers_starts_again) {
 
 // After stopping the nemesis, a run heals the cluster and expects the replicas to converge soon.
 TEST(nemesis, loses_no_disk_after_it_was_stopped) {
-  const Plan plan = parse_plan("test",
-                               "nodes 3\nplacement 1\ngroups 1\n"
-                               "fault lose_directory every 100ms for 100ms\n")
-                        .value();
+  const SimulationPlan plan = parse_plan("test",
+                                         "nodes 3\nplacement 1\ngroups 1\n"
+                                         "fault lose_directory every 100ms for 100ms\n")
+                                  .value();
   for (uint64_t seed = 1; seed <= 8; ++seed) {
     World world{seed};
     Cluster all{world, plan};
@@ -116,7 +116,7 @@ TEST(nemesis, loses_no_disk_after_it_was_stopped) {
 
 // The process keeps running after the disk failure, because it may do more than host the node.
 TEST(idle_groups, even_idle_groups_get_a_new_leader_when_the_disk_of_their_leader_fails) {
-  const Plan quiet = parse_plan("test", "nodes 3\ngroups 2\nquiet_after 100ms\n").value();
+  const SimulationPlan quiet = parse_plan("test", "nodes 3\ngroups 2\nquiet_after 100ms\n").value();
   World still{3};
   Cluster idle{still, quiet};
   for (const NodeId id : idle.ids()) {
@@ -131,7 +131,7 @@ TEST(idle_groups, even_idle_groups_get_a_new_leader_when_the_disk_of_their_leade
   const std::string nothing = state::encode(state::ExpireSessions{});
   idle.node(failed)->propose(
       {.group = GroupId(2), .service = state::ServiceId::kNode, .session = {}, .body = nothing},
-      [](const Status&, std::string_view, const state::Origin&) {});
+      [](const Status&, std::string_view, const state::AnswerOrigin&) {});
   still.run_until(still.now() + Duration::seconds(2));
   ASSERT_FALSE(idle.node(failed)->failure().ok());
   EXPECT_NE(idle.leader_of(GroupId(1)), failed);
@@ -139,7 +139,7 @@ TEST(idle_groups, even_idle_groups_get_a_new_leader_when_the_disk_of_their_leade
 
 // The followers see the link break, so they do not have to wait for missed node heartbeats.
 TEST(idle_groups, a_killed_leader_of_a_quiet_group_is_replaced_within_one_election_timeout) {
-  const Plan quiet = parse_plan("test", "nodes 3\ngroups 1\nquiet_after 100ms\n").value();
+  const SimulationPlan quiet = parse_plan("test", "nodes 3\ngroups 1\nquiet_after 100ms\n").value();
   for (uint64_t seed = 1; seed <= 8; ++seed) {
     World still{seed};
     Cluster idle{still, quiet};
@@ -149,7 +149,7 @@ TEST(idle_groups, a_killed_leader_of_a_quiet_group_is_replaced_within_one_electi
     still.run_until(still.now() + Duration::seconds(4));
     const NodeId killed = idle.leader_of(GroupId(1));
     ASSERT_TRUE(idle.node(killed)->group(GroupId(1))->raft().quiet());
-    idle.end(killed, Cluster::End::kKill);
+    idle.end(killed, Cluster::CrashKind::kKill);
     still.run_until(still.now() + Duration::millis(350));
     EXPECT_FALSE(idle.leader_of(GroupId(1)).none()) << seed;
   }
@@ -157,16 +157,16 @@ TEST(idle_groups, a_killed_leader_of_a_quiet_group_is_replaced_within_one_electi
 
 // A process that never had a link to the dead node gets no link-down event for it.
 TEST(idle_groups, groups_quiesce_despite_a_dead_node_even_after_another_node_restarts) {
-  const Plan quiet = parse_plan("test", "nodes 3\ngroups 4\nquiet_after 100ms\n").value();
+  const SimulationPlan quiet = parse_plan("test", "nodes 3\ngroups 4\nquiet_after 100ms\n").value();
   World still{5};
   Cluster idle{still, quiet};
   for (const NodeId id : idle.ids()) {
     ASSERT_TRUE(idle.start(id));
   }
   still.run_until(still.now() + Duration::seconds(4));
-  idle.end(NodeId(3), Cluster::End::kKill);
+  idle.end(NodeId(3), Cluster::CrashKind::kKill);
   still.run_until(still.now() + Duration::seconds(4));
-  idle.end(NodeId(1), Cluster::End::kKill);
+  idle.end(NodeId(1), Cluster::CrashKind::kKill);
   still.run_until(still.now() + Duration::seconds(1));
   ASSERT_TRUE(idle.start(NodeId(1)));
   still.run_until(still.now() + Duration::seconds(10));
@@ -191,7 +191,7 @@ TEST_F(cluster, a_leader_that_keeps_its_log_for_a_slow_follower_takes_one_snapsh
   for (int i = 0; i < 1'000 && leader->counters().snapshots_taken == before; ++i) {
     leader->propose(
         {.group = GroupId(1), .service = state::ServiceId::kNode, .session = {}, .body = nothing},
-        [](const Status&, std::string_view, const state::Origin&) {});
+        [](const Status&, std::string_view, const state::AnswerOrigin&) {});
     run(Duration::millis(5));
   }
   run(Duration::seconds(1));
@@ -200,7 +200,7 @@ TEST_F(cluster, a_leader_that_keeps_its_log_for_a_slow_follower_takes_one_snapsh
 
 TEST_F(cluster, a_former_leader_drops_the_snapshot_that_it_kept_for_a_transfer) {
   run(Duration::seconds(2));
-  all.end(late, Cluster::End::kKill);
+  all.end(late, Cluster::CrashKind::kKill);
   run(Duration::seconds(4));
   ASSERT_TRUE(all.start(late));
   const NodeId sender = all.leader_of(GroupId(1));
@@ -242,10 +242,10 @@ class displacement : public ::testing::Test {
     }
   }
   void put(NodeId at, const std::string& value) {
-    all.frontend<StoreFrontend>(at)->api().write(
+    all.frontend<KvFrontend>(at)->api().write(
         kv::Put{.keyspace = kv::KeyspaceId(1), .key = "k", .value = value},
         {.timeout = Duration::seconds(20)},
-        [this, value](const Result<kv::Written>& written, const state::Origin&) {
+        [this, value](const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
           heard[value] = written.ok() ? std::to_string(written->version)
                                       : std::string(row_of(written.status().code()).name);
         });
@@ -253,7 +253,7 @@ class displacement : public ::testing::Test {
   [[nodiscard]] uint64_t displaced() { return all.node(old_leader)->counters().displaced; }
 
   static constexpr GroupId kGroup{1};
-  Plan plan = parse_plan("test", "nodes 3\ngroups 1\nstore_clients 1\n").value();
+  SimulationPlan plan = parse_plan("test", "nodes 3\ngroups 1\nstore_clients 1\n").value();
   World world{11};
   Cluster all{world, plan, simulated_services()};
   NodeId old_leader;
@@ -272,7 +272,7 @@ TEST_F(displacement, a_read_late_in_a_loop_iteration_checks_the_leader_lease_aga
   old_leader = all.leader_of(kGroup);
   ASSERT_EQ(old_leader, crowded);
   const auto put_at = [this](NodeId at, const std::string& value, auto done) {
-    all.frontend<StoreFrontend>(at)->api().write(
+    all.frontend<KvFrontend>(at)->api().write(
         kv::Put{.keyspace = kv::KeyspaceId(1), .key = "k", .value = value}, {},
         [done](const auto& result, const auto&) {
           ASSERT_TRUE(result.ok()) << result.status().to_string();
@@ -288,10 +288,10 @@ TEST_F(displacement, a_read_late_in_a_loop_iteration_checks_the_leader_lease_aga
     run(Duration::millis(100));
     ASSERT_TRUE(is_written);
     all.resume(old_leader);
-    all.frontend<StoreFrontend>(old_leader)
+    all.frontend<KvFrontend>(old_leader)
         ->api()
         .get({.keyspace = kv::KeyspaceId(1), .key = "k"}, {},
-             [&](const Result<kv::Found>& found, const auto&) {
+             [&](const Result<kv::GetResult>& found, const auto&) {
                read = found.ok() ? std::string(found->item.value) : found.status().to_string();
              });
   });
@@ -355,7 +355,7 @@ class succession : public ::testing::Test {
                                .items = {{.name = name}},
                                .wait = wait,
                                .lease = Duration::seconds(10)},
-        {}, [this, owner](const auto& answer, const state::Origin&) {
+        {}, [this, owner](const auto& answer, const state::AnswerOrigin&) {
           granted += answer.ok() ? owner + " " : "";
         });
   }
@@ -370,7 +370,7 @@ class succession : public ::testing::Test {
 
   static constexpr GroupId kGroup{1};
   static constexpr service::lock::DomainId kDomain{0};
-  Plan plan = parse_plan("test", "nodes 3\ngroups 1\nlock_clients 1\n").value();
+  SimulationPlan plan = parse_plan("test", "nodes 3\ngroups 1\nlock_clients 1\n").value();
   World world{5};
   Cluster all{world, plan, simulated_services()};
   NodeId old_leader;
@@ -382,7 +382,7 @@ class succession : public ::testing::Test {
 // No other node can take over in a single-node cluster, or if the whole machine was suspended.
 TEST(single_node, a_node_paused_for_longer_than_a_lease_gives_lock_owners_time_to_renew) {
   constexpr service::lock::DomainId kDomain{0};
-  const Plan plan = parse_plan("test", "nodes 1\ngroups 1\nlock_clients 1\n").value();
+  const SimulationPlan plan = parse_plan("test", "nodes 1\ngroups 1\nlock_clients 1\n").value();
   World world(5);
   Cluster all(world, plan, simulated_services());
   const NodeId only(1);
@@ -393,7 +393,7 @@ TEST(single_node, a_node_paused_for_longer_than_a_lease_gives_lock_owners_time_t
                              .items = {{.name = "a"}},
                              .wait = Duration(),
                              .lease = Duration::seconds(5)},
-      {}, [](const auto& answer, const state::Origin&) {
+      {}, [](const auto& answer, const state::AnswerOrigin&) {
         EXPECT_TRUE(answer.ok()) << answer.status().to_string();
       });
   world.run_until(world.now() + Duration::seconds(1));
@@ -402,10 +402,11 @@ TEST(single_node, a_node_paused_for_longer_than_a_lease_gives_lock_owners_time_t
   all.resume(only);
   const auto is_held = [&] {
     bool held = false;
-    all.frontend<LockFrontend>(only)->api().call(service::lock::Info{kDomain, "a"}, {},
-                                                 [&held](const auto& lock, const state::Origin&) {
-                                                   held = lock.ok() && !lock->holders.empty();
-                                                 });
+    all.frontend<LockFrontend>(only)->api().call(
+        service::lock::Info{kDomain, "a"}, {},
+        [&held](const auto& lock, const state::AnswerOrigin&) {
+          held = lock.ok() && !lock->holders.empty();
+        });
     world.run_until(world.now() + Duration::millis(100));
     return held;
   };
@@ -416,7 +417,7 @@ TEST(single_node, a_node_paused_for_longer_than_a_lease_gives_lock_owners_time_t
 }
 
 TEST_F(succession, a_new_leader_with_a_fast_clock_does_not_expire_leases_it_has_not_seen) {
-  all.end(successor, Cluster::End::kKill);
+  all.end(successor, Cluster::CrashKind::kKill);
   all.clock(successor).jump(Duration::seconds(3'600));
   ASSERT_TRUE(all.start(successor));
   run(Duration::seconds(1));
@@ -429,13 +430,14 @@ TEST_F(succession, a_new_leader_with_a_fast_clock_does_not_expire_leases_it_has_
   while (granted != "first second ") {
     run(Duration::micros(50));
   }
-  all.end(old_leader, Cluster::End::kKill);
+  all.end(old_leader, Cluster::CrashKind::kKill);
   all.network().heal_all();
   run(Duration::seconds(2));
   ASSERT_EQ(all.leader_of(kGroup), successor);
   std::string holder;
   all.frontend<LockFrontend>(successor)->api().call(
-      service::lock::Info{kDomain, "b"}, {}, [&holder](const auto& lock, const state::Origin&) {
+      service::lock::Info{kDomain, "b"}, {},
+      [&holder](const auto& lock, const state::AnswerOrigin&) {
         holder = lock.ok() ? std::string(lock->holders.front().owner) : "nobody";
       });
   run(Duration::millis(100));

@@ -210,7 +210,7 @@ constexpr MutantRow kTable[] = {
      "a call on a broken link returns unavailable instead of unknown_outcome"},
 };
 
-struct Hunt {
+struct MutantResult {
   bool is_caught = false;
   uint64_t seeds = 0;
   std::string how;
@@ -219,14 +219,15 @@ struct Hunt {
 // Runs seeds with the mutant (a deliberate bug) enabled until a seed fails, and then reruns that
 // seed without the mutant. If the seed still fails, the mutant was not the cause: there is a real
 // bug in the plan or in the code.
-Hunt hunt(const std::vector<Plan>& plans, const Plan& plan, const MutantRow& row, size_t jobs) {
+MutantResult hunt(const std::vector<SimulationPlan>& plans, const SimulationPlan& plan,
+                  const MutantRow& row, size_t jobs) {
   RunnerOptions options;
   options.plan = row.plan;
   options.mutant = row.name;
   options.jobs = jobs;
   options.stop_at_failure = true;
   options.quiet = true;
-  Hunt verdict;
+  MutantResult verdict;
   while (verdict.seeds < row.bound) {
     options.first = verdict.seeds + 1;
     options.seeds = row.bound - verdict.seeds;
@@ -251,7 +252,7 @@ Hunt hunt(const std::vector<Plan>& plans, const Plan& plan, const MutantRow& row
 
 }  // namespace
 
-size_t run_mutants(const std::vector<Plan>& plans, std::string_view only, size_t jobs) {
+size_t run_mutants(const std::vector<SimulationPlan>& plans, std::string_view only, size_t jobs) {
   size_t hunted = 0;
   size_t survivors = 0;
   std::printf("%-34s %-14s %6s %6s  %s\n", "mutant", "plan", "seeds", "bound", "caught as");
@@ -259,10 +260,11 @@ size_t run_mutants(const std::vector<Plan>& plans, std::string_view only, size_t
     if (!only.empty() && only != row.name) {
       continue;
     }
-    const auto plan = std::find_if(plans.begin(), plans.end(),
-                                   [&row](const Plan& one) { return one.name == row.plan; });
+    const auto plan = std::find_if(plans.begin(), plans.end(), [&row](const SimulationPlan& one) {
+      return one.name == row.plan;
+    });
     ASSERT(plan != plans.end(), "the mutant table names an unknown plan");
-    const Hunt verdict = hunt(plans, *plan, row, jobs);
+    const MutantResult verdict = hunt(plans, *plan, row, jobs);
     ++hunted;
     if (!verdict.is_caught) {
       ++survivors;

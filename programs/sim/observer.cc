@@ -20,9 +20,9 @@ bool promises(const Buffer& bytes) {
 
 }  // namespace
 
-std::string Promises::note(NodeId from, NodeId to, std::string_view frame) {
+std::string RaftPromises::note(NodeId from, NodeId to, std::string_view frame) {
   rpc::FrameReader reader(Buffer::copy(frame));
-  rpc::Item item;
+  rpc::FrameItem item;
   while (reader.next(item)) {
     if (item.kind != rpc::ItemKind::kRaft || !promises(item.bytes)) {
       continue;
@@ -39,13 +39,13 @@ std::string Promises::note(NodeId from, NodeId to, std::string_view frame) {
   return "";
 }
 
-std::string Promises::note(NodeId from, GroupId group, const raft::Message& message) {
+std::string RaftPromises::note(NodeId from, GroupId group, const raft::Message& message) {
   const auto* const vote = message.as<raft::VoteAnswer>();
   const auto* const answer = message.as<raft::AppendAnswer>();
   if ((vote == nullptr || vote->refused) && (answer == nullptr || answer->refused)) {
     return "";
   }
-  Made& made = made_[{from, group}];
+  VoteAndAck& made = made_[{from, group}];
   if (vote != nullptr) {
     if (message.term == made.voted_in && message.to != made.candidate) {
       return who(from, group) + "votes for node " + std::to_string(message.to.value()) +
@@ -67,12 +67,12 @@ std::string Promises::note(NodeId from, GroupId group, const raft::Message& mess
   return "";
 }
 
-std::string Promises::check(NodeId id, GroupId group, const raft::Node& raft) const {
+std::string RaftPromises::check(NodeId id, GroupId group, const raft::Node& raft) const {
   const auto found = made_.find({id, group});
   if (found == made_.end()) {
     return "";
   }
-  const Made& made = found->second;
+  const VoteAndAck& made = found->second;
   const bool voted = raft.term() == made.voted_in && raft.vote() == made.candidate;
   if (raft.term() < made.voted_in || (raft.term() == made.voted_in && !voted)) {
     return who(id, group) + "was restarted and has forgotten its vote in term " +
@@ -116,7 +116,7 @@ const char* name_of(raft::Role role) {
 
 }  // namespace
 
-Observer::Observer(Cluster& cluster) : cluster_(cluster), world_(cluster.world()) {
+SafetyChecker::SafetyChecker(Cluster& cluster) : cluster_(cluster), world_(cluster.world()) {
   cluster_.network().set_tap([this](NodeId from, NodeId to, std::string_view frame) {
     std::string broken;
     if (cluster_.speaks(from)) {
@@ -128,16 +128,16 @@ Observer::Observer(Cluster& cluster) : cluster_(cluster), world_(cluster.world()
   });
 }
 
-void Observer::observe(NodeId id) {
+void SafetyChecker::observe(NodeId id) {
   node::Node* const node = cluster_.node(id);
   if (node == nullptr || !breach_.empty()) {
     return;
   }
-  const LifeId life = cluster_.life(id);
+  const IncarnationId life = cluster_.life(id);
   if (seen_.size() <= id.value()) {
     seen_.resize(id.value() + 1);
   }
-  std::vector<Seen>& replicas = seen_[id.value()];
+  std::vector<ObservedReplica>& replicas = seen_[id.value()];
   replicas.resize(cluster_.plan().groups + 1);
   for (uint32_t g = 0; g <= cluster_.plan().groups; ++g) {
     const node::Group* const group = node->group(GroupId(g));
@@ -145,10 +145,10 @@ void Observer::observe(NodeId id) {
       promises_.forget(id, GroupId(g));
       continue;
     }
-    Seen& seen = replicas[g];
+    ObservedReplica& seen = replicas[g];
     const uint64_t birth = cluster_.birth(id, GroupId(g));
     if (seen.life != life || seen.birth != birth) {
-      seen = Seen{};
+      seen = ObservedReplica{};
       seen.life = life;
       seen.birth = birth;
       meet(id, *group);
@@ -163,7 +163,7 @@ void Observer::observe(NodeId id) {
 
 // Checks that a restarted or newly created replica still remembers the vote that it cast, and still
 // has the entries that it acknowledged.
-void Observer::meet(NodeId id, const node::Group& group) {
+void SafetyChecker::meet(NodeId id, const node::Group& group) {
   if (group.raft().suspect()) {
     promises_.forget(id, group.id());  // the replica knows that its disk was lost
   }
@@ -173,7 +173,7 @@ void Observer::meet(NodeId id, const node::Group& group) {
   }
 }
 
-void Observer::observe(NodeId id, const node::Group& group, Seen& seen) {
+void SafetyChecker::observe(NodeId id, const node::Group& group, ObservedReplica& seen) {
   const raft::Node& raft = group.raft();
   if (raft.term() < seen.term) {
     report(id, group, "the term went back from " + text(seen.term));
@@ -203,7 +203,7 @@ void Observer::observe(NodeId id, const node::Group& group, Seen& seen) {
   }
 }
 
-void Observer::check_role(NodeId id, const node::Group& group, Seen& seen) {
+void SafetyChecker::check_role(NodeId id, const node::Group& group, ObservedReplica& seen) {
   const raft::Node& raft = group.raft();
   if (world_.tracing()) {
     world_.trace(id, "group " + std::to_string(group.id().value()) + " " + name_of(raft.role()) +
@@ -233,7 +233,7 @@ void Observer::check_role(NodeId id, const node::Group& group, Seen& seen) {
 
 // No node may lead while the leader of an earlier term has a lease, because the old leader would
 // still serve reads.
-void Observer::check_leases(NodeId id, const node::Group& group) {
+void SafetyChecker::check_leases(NodeId id, const node::Group& group) {
   for (const NodeId other : cluster_.ids()) {
     const node::Group* peer = nullptr;
     if (other != id && cluster_.speaks(other)) {
@@ -249,7 +249,7 @@ void Observer::check_leases(NodeId id, const node::Group& group) {
   }
 }
 
-void Observer::check_leader(NodeId id, const node::Group& group, const History& history) {
+void SafetyChecker::check_leader(NodeId id, const node::Group& group, const History& history) {
   const raft::Node& raft = group.raft();
   uint64_t newest = history.entries.empty() ? 0 : history.entries.size() - 1;
   while (newest > 0 && history.entries[newest].committed_in >= raft.term()) {
@@ -276,19 +276,19 @@ void Observer::check_leader(NodeId id, const node::Group& group, const History& 
   }
 }
 
-void Observer::check_commit(NodeId id, const node::Group& group, Seen& seen) {
+void SafetyChecker::check_commit(NodeId id, const node::Group& group, ObservedReplica& seen) {
   const raft::Node& raft = group.raft();
   if (raft.commit() < seen.commit) {
     report(id, group, "the commit index went back from " + text(seen.commit));
   }
-  std::vector<Committed>& entries = histories_[group.id()].entries;
+  std::vector<CommittedEntry>& entries = histories_[group.id()].entries;
   const uint64_t last = raft.commit().value();
   if (entries.size() <= last) {
     entries.resize(last + 1);
   }
   const uint64_t first = std::max(seen.commit.next().value(), raft.first_index().value());
   for (uint64_t i = std::max<uint64_t>(first, 1); i <= last; ++i) {
-    Committed& known = entries[i];
+    CommittedEntry& known = entries[i];
     const Term term = raft.term_at(Index(i));
     const raft::Entry* const entry = raft.entry_at(Index(i));
     const uint64_t hash = entry == nullptr ? 0 : hash_of(*entry);
@@ -320,7 +320,7 @@ void Observer::check_commit(NodeId id, const node::Group& group, Seen& seen) {
 // Checks that the replica uses the newest membership configuration in its log, even an uncommitted
 // one. Raft requires this so that any two majorities overlap. The rule is checked directly, because
 // breaking it has visible effects only after a rare sequence of restarts and elections.
-void Observer::check_config(NodeId id, const node::Group& group, Seen& seen) {
+void SafetyChecker::check_config(NodeId id, const node::Group& group, ObservedReplica& seen) {
   const raft::Node& raft = group.raft();
   for (Index i = seen.last; i > seen.commit; i = Index(i.value() - 1)) {
     const raft::Entry* const entry = raft.entry_at(i);
@@ -336,7 +336,7 @@ void Observer::check_config(NodeId id, const node::Group& group, Seen& seen) {
   }
 }
 
-void Observer::check_digest(NodeId id, const node::Group& group, Seen& seen) {
+void SafetyChecker::check_digest(NodeId id, const node::Group& group, ObservedReplica& seen) {
   if (seen.applied > group.applied()) {
     report(id, group, "the applied index went back from " + text(seen.applied));
   }
@@ -367,7 +367,7 @@ void Observer::check_digest(NodeId id, const node::Group& group, Seen& seen) {
   }
 }
 
-std::string Observer::replicas_of(GroupId id) const {
+std::string SafetyChecker::replicas_of(GroupId id) const {
   std::string all;
   for (const NodeId peer : cluster_.ids()) {
     const node::Node* const node = cluster_.node(peer);
@@ -379,7 +379,7 @@ std::string Observer::replicas_of(GroupId id) const {
   return all;
 }
 
-std::string Observer::differences() {
+std::string SafetyChecker::differences() {
   for (uint32_t g = 0; g <= cluster_.plan().groups; ++g) {
     const GroupId id(g);
     const NodeId leader = cluster_.leader_of(id);
@@ -424,7 +424,7 @@ std::string Observer::differences() {
   return cluster_.unsettled();
 }
 
-uint64_t Observer::committed() const {
+uint64_t SafetyChecker::committed() const {
   uint64_t sum = 0;
   for (const auto& [group, history] : histories_) {
     if (!history.entries.empty()) {
@@ -434,12 +434,12 @@ uint64_t Observer::committed() const {
   return sum;
 }
 
-void Observer::report(NodeId id, const node::Group& group, const std::string& what) {
+void SafetyChecker::report(NodeId id, const node::Group& group, const std::string& what) {
   breach(id, "node " + std::to_string(id.value()) + " group " + std::to_string(group.id().value()) +
                  ": " + what);
 }
 
-void Observer::breach(NodeId id, const std::string& what) {
+void SafetyChecker::breach(NodeId id, const std::string& what) {
   if (breach_.empty()) {
     breach_ = what;
     world_.trace(id, "BREACH " + breach_);

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Observer: checks Raft's safety properties during a simulation. After each event that may have
-// changed a replica, it compares that replica with all earlier observations. The properties are:
+// SafetyChecker: checks Raft's safety properties during a simulation. After each event that may
+// have changed a replica, it compares that replica with all earlier observations. The properties
+// are:
 //
 //   1. election safety       at most one node leads a group in a term
 //   2. log matching          committed entries of equal index and term are equal everywhere
@@ -31,7 +32,7 @@
 
 namespace quorate::sim {
 
-// Promises: the votes and acknowledgements that a replica has sent, which must hold even after a
+// The votes and acknowledgements that a replica has sent, which must hold even after a
 // crash.
 //
 //   a vote              no other candidate gets it in that term, and a restart remembers it
@@ -41,7 +42,7 @@ namespace quorate::sim {
 // Promises are extracted from the network messages that a node sends, so they are exactly what its
 // peers rely on. This check detects a broken promise immediately, even though it would do harm only
 // in combination with other failures.
-class Promises {
+class RaftPromises {
  public:
   // Records the votes and acknowledgements in a frame sent by `from`. Returns an error text if they
   // contradict an earlier promise, and otherwise "".
@@ -56,7 +57,7 @@ class Promises {
   void forget(NodeId id, GroupId group) { made_.erase({id, group}); }
 
  private:
-  struct Made {
+  struct VoteAndAck {
     Term voted_in;
     NodeId candidate;
     Term acked_in;
@@ -65,12 +66,12 @@ class Promises {
 
   [[nodiscard]] std::string note(NodeId from, GroupId group, const raft::Message& message);
 
-  std::map<std::pair<NodeId, GroupId>, Made> made_;
+  std::map<std::pair<NodeId, GroupId>, VoteAndAck> made_;
 };
 
-class Observer {
+class SafetyChecker {
  public:
-  explicit Observer(Cluster& cluster);
+  explicit SafetyChecker(Cluster& cluster);
 
   // Checks all replicas of a node. Called after each event of its process.
   void observe(NodeId id);
@@ -81,7 +82,7 @@ class Observer {
   [[nodiscard]] uint64_t committed() const;
 
  private:
-  struct Committed {
+  struct CommittedEntry {
     Term term;
     Term committed_in;  // the term in which the entry was first seen committed
     uint64_t hash = 0;  // hash of the entry; zero until it is seen in a replica's memory
@@ -90,13 +91,13 @@ class Observer {
   // All observations of one Raft group so far, from all nodes.
   struct History {
     std::map<Term, NodeId> leaders;
-    std::vector<Committed> entries;  // by index; slot 0 is unused
+    std::vector<CommittedEntry> entries;  // by index; slot 0 is unused
     std::map<Index, uint64_t> digests;
     std::map<Index, uint64_t> steps;  // see GroupMachine::steps_of()
   };
   // The state of a replica when it was last observed. `life` identifies the process that ran it.
-  struct Seen {
-    LifeId life;
+  struct ObservedReplica {
+    IncarnationId life;
     uint64_t birth = 0;
     uint64_t changes = std::numeric_limits<uint64_t>::max();
     raft::Role role = raft::Role::kFollower;
@@ -110,11 +111,11 @@ class Observer {
   };
 
   void meet(NodeId id, const node::Group& group);
-  void observe(NodeId id, const node::Group& group, Seen& seen);
-  void check_role(NodeId id, const node::Group& group, Seen& seen);
-  void check_commit(NodeId id, const node::Group& group, Seen& seen);
-  void check_config(NodeId id, const node::Group& group, Seen& seen);
-  void check_digest(NodeId id, const node::Group& group, Seen& seen);
+  void observe(NodeId id, const node::Group& group, ObservedReplica& seen);
+  void check_role(NodeId id, const node::Group& group, ObservedReplica& seen);
+  void check_commit(NodeId id, const node::Group& group, ObservedReplica& seen);
+  void check_config(NodeId id, const node::Group& group, ObservedReplica& seen);
+  void check_digest(NodeId id, const node::Group& group, ObservedReplica& seen);
   void check_leader(NodeId id, const node::Group& group, const History& history);
   void check_leases(NodeId id, const node::Group& group);
   void breach(NodeId id, const std::string& what);
@@ -125,8 +126,8 @@ class Observer {
   Cluster& cluster_;
   World& world_;
   std::map<GroupId, History> histories_;
-  std::vector<std::vector<Seen>> seen_;  // by node, by group
-  Promises promises_;
+  std::vector<std::vector<ObservedReplica>> seen_;  // by node, by group
+  RaftPromises promises_;
   std::string breach_;
 };
 

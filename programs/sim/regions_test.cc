@@ -21,10 +21,10 @@ struct FarApart {
   void run(int64_t seconds) { world.run_until(world.now() + Duration::seconds(seconds)); }
   const node::Group& leader() { return *all.node(all.leader_of(GroupId(1)))->group(GroupId(1)); }
 
-  Plan plan;
+  SimulationPlan plan;
   World world{7};
   Cluster all{world, plan};
-  Registers registers{all};
+  RegisterWorkload registers{all};
 };
 
 TEST(regions, late_packets_cause_no_election_and_reads_are_answered) {
@@ -44,7 +44,7 @@ TEST(regions, a_snapshot_arrives_while_the_log_grows) {
   FarApart far(
       "distances 2ms 150ms 150ms\nkeys 400\nvalue_bytes 1000\nthink 100ms\n"
       "reads_percent 0\nsnapshot_log_bytes 16384\nchunk_bytes 1024\ncached_bytes 4096\n");
-  far.all.end(NodeId(3), Cluster::End::kKill);
+  far.all.end(NodeId(3), Cluster::CrashKind::kKill);
   far.run(20);
   ASSERT_TRUE(far.all.start(NodeId(3)));
   far.run(8);

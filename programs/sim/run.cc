@@ -32,7 +32,7 @@ constexpr Duration kLastReadsMax = Duration::seconds(60);
 
 class Simulation {
  public:
-  Simulation(const Plan& plan, uint64_t seed, const RunOptions& options)
+  Simulation(const SimulationPlan& plan, uint64_t seed, const RunOptions& options)
       : plan_(plan),
         // Mix in the plan's name, so that one seed gives different random choices in each plan.
         world_(mix64(seed ^ hash64_of(plan.name))),
@@ -53,7 +53,7 @@ class Simulation {
         pops_(cluster_),
         messages_(cluster_),
         administrator_(cluster_) {
-    world_.set_after_event([this](LifeId life) { after_event(life); });
+    world_.set_after_event([this](IncarnationId life) { after_event(life); });
   }
   ~Simulation() {
     world_.set_after_event(nullptr);
@@ -68,13 +68,13 @@ class Simulation {
       world_.after(world_.between(Duration(), Duration::millis(200)),
                    [this, id] { cluster_.start(id); });
     }
-    for (const Load& load : loads_) {
+    for (const ActiveWorkload& load : loads_) {
       load.workload.start();
     }
     nemesis_.start();
     world_.run_until(Instant() + plan_.duration);
     if (broken().empty()) {
-      for (const Load& load : loads_) {
+      for (const ActiveWorkload& load : loads_) {
         load.workload.stop();
       }
       nemesis_.stop();
@@ -111,7 +111,7 @@ class Simulation {
   [[nodiscard]] std::shared_ptr<const void> leak_token() const { return cluster_.leak_token(); }
 
  private:
-  struct Load {
+  struct ActiveWorkload {
     Workload& workload;
     std::string_view when_left;  // describes the failure if the workload does not become idle
   };
@@ -129,14 +129,14 @@ class Simulation {
     return hash;
   }
 
-  void after_event(LifeId life) {
+  void after_event(IncarnationId life) {
     const NodeId id = cluster_.node_of(life);
     if (!id.none()) {
       // Skip a node that had a simulated crash during this event. Its code keeps running until the
       // event ends, but its state after the crash is meaningless.
       if (cluster_.speaks(id)) {
         observer_.observe(id);
-        for (const Load& load : loads_) {
+        for (const ActiveWorkload& load : loads_) {
           load.workload.after_event(id);
         }
       }
@@ -162,7 +162,7 @@ class Simulation {
     while (world_.now() < limit && broken().empty() && !idle()) {
       world_.run_until(world_.now() + kHealStep);
     }
-    for (const Load& load : loads_) {
+    for (const ActiveWorkload& load : loads_) {
       if (!load.workload.idle() && broken().empty()) {
         failure_ =
             "a healed cluster " + std::string(load.when_left) + ": " + load.workload.unfinished();
@@ -183,7 +183,7 @@ class Simulation {
 
   [[nodiscard]] bool idle() {
     return std::all_of(std::begin(loads_), std::end(loads_),
-                       [](const Load& load) { return load.workload.idle(); });
+                       [](const ActiveWorkload& load) { return load.workload.idle(); });
   }
 
   [[nodiscard]] const std::string& broken() const {
@@ -193,7 +193,7 @@ class Simulation {
     if (!observer_.breach().empty()) {
       return observer_.breach();
     }
-    for (const Load& load : loads_) {
+    for (const ActiveWorkload& load : loads_) {
       if (!load.workload.complaint().empty()) {
         return load.workload.complaint();
       }
@@ -201,44 +201,44 @@ class Simulation {
     return cluster_.complaint();
   }
 
-  const Plan& plan_;
+  const SimulationPlan& plan_;
   World world_;
   Tracing tracing_;
   Cluster cluster_;
-  Observer observer_;
+  SafetyChecker observer_;
   Nemesis nemesis_;
-  Registers registers_;
-  Locks locks_;
-  Queues queues_;
-  Jobs jobs_;
-  Fleet fleet_;
-  Documents documents_;
-  Store store_;
-  Unlogged unlogged_;
-  WrittenBack written_back_;
-  Commands commands_;
-  Pops pops_;
-  Messages messages_;
-  Administrator administrator_;
-  const Load loads_[13] = {{registers_, "does not answer"},
-                           {locks_, "does not release its locks"},
-                           {queues_, "does not empty its queues"},
-                           {jobs_, "does not finish its jobs"},
-                           {fleet_, "does not finish its task runs"},
-                           {documents_, "does not serve its index reads and watches"},
-                           {store_, "does not respond to its key-value clients"},
-                           {unlogged_, "leaves cached values unwritten"},
-                           {written_back_, "leaves cached values unsaved"},
-                           {commands_, "does not respond to its Redis clients"},
-                           {pops_, "does not deliver every pushed job to a blocking pop"},
-                           {messages_, "does not notify its Redis clients"},
-                           {administrator_, "does not respond to the administrator"}};
+  RegisterWorkload registers_;
+  LockWorkload locks_;
+  QueueWorkload queues_;
+  StreamWorkload jobs_;
+  TaskWorkload fleet_;
+  IndexWorkload documents_;
+  KvWorkload store_;
+  UnloggedCacheWorkload unlogged_;
+  WriteBackWorkload written_back_;
+  RedisWorkload commands_;
+  BlockingPopWorkload pops_;
+  PubSubWorkload messages_;
+  QueueAdminWorkload administrator_;
+  const ActiveWorkload loads_[13] = {{registers_, "does not answer"},
+                                     {locks_, "does not release its locks"},
+                                     {queues_, "does not empty its queues"},
+                                     {jobs_, "does not finish its jobs"},
+                                     {fleet_, "does not finish its task runs"},
+                                     {documents_, "does not serve its index reads and watches"},
+                                     {store_, "does not respond to its key-value clients"},
+                                     {unlogged_, "leaves cached values unwritten"},
+                                     {written_back_, "leaves cached values unsaved"},
+                                     {commands_, "does not respond to its Redis clients"},
+                                     {pops_, "does not deliver every pushed job to a blocking pop"},
+                                     {messages_, "does not notify its Redis clients"},
+                                     {administrator_, "does not respond to the administrator"}};
   std::string failure_;
 };
 
 }  // namespace
 
-Report run(const Plan& plan, uint64_t seed, const RunOptions& options) {
+Report run(const SimulationPlan& plan, uint64_t seed, const RunOptions& options) {
   Report report;
   report.plan = plan.name;
   report.seed = seed;

@@ -3,7 +3,8 @@
 // cluster to a verdict. A run has three phases:
 //
 //   faults and load      for the plan's duration; the observer checks the state after each event
-//   healing              no faults, no load: within Plan::heal, every group must have a leader,
+//   healing              no faults, no load: within SimulationPlan::heal, every group must have a
+//   leader,
 //                        and its members must have applied all entries and have equal digests
 //   last reads           every register is read once; then the recorded histories are checked
 #pragma once
@@ -37,7 +38,7 @@ struct RunOptions {
   bool print_timeline = false;
 };
 
-[[nodiscard]] Report run(const Plan& plan, uint64_t seed, const RunOptions& options = {});
+[[nodiscard]] Report run(const SimulationPlan& plan, uint64_t seed, const RunOptions& options = {});
 
 // Serializes a report, so that the child process that ran the simulation can send it to its parent
 // through a pipe.

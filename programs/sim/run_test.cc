@@ -21,11 +21,11 @@ std::vector<std::string> names_of_plans() {
   return names;
 }
 
-Plan plan_of(const std::string& name) {
-  const Result<std::vector<Plan>> plans = load_plans();
+SimulationPlan plan_of(const std::string& name) {
+  const Result<std::vector<SimulationPlan>> plans = load_plans();
   EXPECT_TRUE(plans.ok()) << plans.status().to_string();
   return *std::find_if(plans->begin(), plans->end(),
-                       [&name](const Plan& plan) { return plan.name == name; });
+                       [&name](const SimulationPlan& plan) { return plan.name == name; });
 }
 
 class EveryPlan : public ::testing::TestWithParam<std::string> {};
@@ -70,7 +70,7 @@ INSTANTIATE_TEST_SUITE_P(
 class SameRun : public ::testing::TestWithParam<std::string> {};
 
 TEST_P(SameRun, the_same_seed_gives_the_same_run) {
-  const Plan plan = plan_of(GetParam());
+  const SimulationPlan plan = plan_of(GetParam());
   EXPECT_EQ(run(plan, 2).hash, run(plan, 2).hash);
 }
 

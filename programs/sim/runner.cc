@@ -21,7 +21,7 @@ namespace {
 using WallClock = std::chrono::steady_clock;
 
 // The maximum number of extra rounds of seeds that --gate runs for a plan whose required rare
-// events (Plan::must_reach) have not all occurred yet.
+// events (SimulationPlan::must_reach) have not all occurred yet.
 constexpr uint64_t kMoreRounds = 4;
 
 double seconds_since(WallClock::time_point begin) {
@@ -41,7 +41,8 @@ void write_all(int fd, const std::string& text) {
 // One simulation in a child process, and its output so far.
 class Worker {
  public:
-  Worker(const Plan& plan, uint64_t seed, const RunnerOptions& options) : plan_(plan), seed_(seed) {
+  Worker(const SimulationPlan& plan, uint64_t seed, const RunnerOptions& options)
+      : plan_(plan), seed_(seed) {
     int ends[2];
     ASSERT(::pipe(ends) == 0);
     std::fflush(nullptr);
@@ -99,14 +100,14 @@ class Worker {
   }
 
  private:
-  const Plan& plan_;
+  const SimulationPlan& plan_;
   uint64_t seed_;
   pid_t child_ = 0;
   int fd_ = -1;
   std::string text_;
 };
 
-class Sums {
+class TotalsAccumulator {
  public:
   void add(const Report& report, const RunnerOptions& options) {
     ++totals.seeds;
@@ -142,9 +143,9 @@ class Sums {
       std::fflush(stdout);
     }
   }
-  // Returns the rare events that the plan requires (Plan::must_reach) but that have never occurred.
-  // The result is empty until the plan has run Plan::reach_seeds seeds.
-  std::vector<std::string> unreached(const Plan& plan) {
+  // Returns the rare events that the plan requires (SimulationPlan::must_reach) but that have never
+  // occurred. The result is empty until the plan has run SimulationPlan::reach_seeds seeds.
+  std::vector<std::string> unreached(const SimulationPlan& plan) {
     std::vector<std::string> paths;
     for (const std::string& path : plan.must_reach) {
       if (seeds_[plan.name] >= plan.reach_seeds && counts_[plan.name][path] == 0) {
@@ -180,12 +181,13 @@ Report wait_for_one(std::vector<std::unique_ptr<Worker>>& workers) {
 }
 
 // The pool of running child processes, at most RunnerOptions::jobs at a time.
-class Crew {
+class WorkerPool {
  public:
-  Crew(const RunnerOptions& options, Sums& sums) : options_(options), sums_(sums) {}
+  WorkerPool(const RunnerOptions& options, TotalsAccumulator& sums)
+      : options_(options), sums_(sums) {}
 
   // Starts a simulation in a child process. If the pool is full, first waits for a child to exit.
-  void begin(const Plan& plan, uint64_t seed) {
+  void begin(const SimulationPlan& plan, uint64_t seed) {
     while (workers_.size() >= options_.jobs) {
       end_one();
     }
@@ -213,13 +215,13 @@ class Crew {
   void end_one() { sums_.add(wait_for_one(workers_), options_); }
 
   const RunnerOptions& options_;
-  Sums& sums_;
+  TotalsAccumulator& sums_;
   std::vector<std::unique_ptr<Worker>> workers_;
 };
 
 }  // namespace
 
-Report run_isolated(const Plan& plan, uint64_t seed, const RunnerOptions& options) {
+Report run_isolated(const SimulationPlan& plan, uint64_t seed, const RunnerOptions& options) {
   std::vector<std::unique_ptr<Worker>> workers;
   workers.push_back(std::make_unique<Worker>(plan, seed, options));
   return wait_for_one(workers);
@@ -231,10 +233,10 @@ bool passed(const Totals& totals) {
          totals.undecided <= undecided_max;
 }
 
-Totals run_many(const std::vector<Plan>& plans, const RunnerOptions& options) {
+Totals run_many(const std::vector<SimulationPlan>& plans, const RunnerOptions& options) {
   const WallClock::time_point began = WallClock::now();
-  std::vector<const Plan*> chosen;
-  for (const Plan& plan : plans) {
+  std::vector<const SimulationPlan*> chosen;
+  for (const SimulationPlan& plan : plans) {
     if (options.plan.empty() || options.plan == plan.name) {
       chosen.push_back(&plan);
     }
@@ -242,11 +244,11 @@ Totals run_many(const std::vector<Plan>& plans, const RunnerOptions& options) {
   if (chosen.empty()) {
     return {};
   }
-  Sums sums;
-  Crew crew(options, sums);
+  TotalsAccumulator sums;
+  WorkerPool crew(options, sums);
   const bool is_gate = options.seeds == 0;
   uint64_t each = 0;
-  for (const Plan* const plan : chosen) {
+  for (const SimulationPlan* const plan : chosen) {
     each = std::max(each, plan->reach_seeds);
   }
   const uint64_t end = options.first + (is_gate ? each * chosen.size() : options.seeds);
@@ -256,7 +258,7 @@ Totals run_many(const std::vector<Plan>& plans, const RunnerOptions& options) {
   }
   crew.finish();
   for (uint64_t round = 0; is_gate && round < kMoreRounds; ++round) {
-    for (const Plan* const plan : chosen) {
+    for (const SimulationPlan* const plan : chosen) {
       for (uint64_t i = 0; i < plan->reach_seeds && !sums.unreached(*plan).empty(); ++i) {
         // Run one seed at a time. Otherwise the seeds that are used would depend on which process
         // finishes first, and would not be reproducible.
@@ -265,7 +267,7 @@ Totals run_many(const std::vector<Plan>& plans, const RunnerOptions& options) {
       }
     }
   }
-  for (const Plan* const plan : chosen) {
+  for (const SimulationPlan* const plan : chosen) {
     for (const std::string& path : sums.unreached(*plan)) {
       sums.totals.unreached.push_back(plan->name + ": " + path);
     }

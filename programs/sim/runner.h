@@ -22,7 +22,7 @@ namespace quorate::sim {
 struct RunnerOptions {
   uint64_t first = 1;
   // The number of seeds to run. With zero (--gate), each plan runs until all the rare events that
-  // it requires (Plan::must_reach) have occurred.
+  // it requires (SimulationPlan::must_reach) have occurred.
   uint64_t seeds = 0;
   std::string plan;    // empty: all
   std::string mutant;  // the deliberate bug to run with; empty: none
@@ -55,11 +55,13 @@ inline constexpr uint64_t kSeedsPerUndecided = 100;
 
 [[nodiscard]] bool passed(const Totals& totals);
 
-[[nodiscard]] Totals run_many(const std::vector<Plan>& plans, const RunnerOptions& options);
+[[nodiscard]] Totals run_many(const std::vector<SimulationPlan>& plans,
+                              const RunnerOptions& options);
 
 // Runs one seed in a child process and returns its report. If the child dies, the report gives the
 // cause.
-[[nodiscard]] Report run_isolated(const Plan& plan, uint64_t seed, const RunnerOptions& options);
+[[nodiscard]] Report run_isolated(const SimulationPlan& plan, uint64_t seed,
+                                  const RunnerOptions& options);
 
 // A mutant (a deliberate bug), and the number of seeds within which a plan must detect it. If it
 // goes undetected, the checks or the plan have a gap.
@@ -72,7 +74,7 @@ struct MutantRow {
 
 // Tests all mutants, or only the one named `only`, prints the results, and returns the number that
 // went undetected. A failing seed counts as a detection only if it passes without the mutant.
-[[nodiscard]] size_t run_mutants(const std::vector<Plan>& plans, std::string_view only,
+[[nodiscard]] size_t run_mutants(const std::vector<SimulationPlan>& plans, std::string_view only,
                                  size_t jobs);
 
 }  // namespace quorate::sim

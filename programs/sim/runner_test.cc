@@ -16,11 +16,12 @@ RunnerOptions quiet_options() {
 }
 
 // Returns three short plans. Only the first two can reach their required code path.
-std::vector<Plan> short_plans() {
-  std::vector<Plan> plans;
+std::vector<SimulationPlan> short_plans() {
+  std::vector<SimulationPlan> plans;
   for (const std::string& name : std::vector<std::string>{"one", "two", "three"}) {
     const std::string path = name == "three" ? "never_counted" : "read_local";
-    Result<Plan> plan = parse_plan(name, "duration 1s\nreach_seeds 2\nmust_reach " + path);
+    Result<SimulationPlan> plan =
+        parse_plan(name, "duration 1s\nreach_seeds 2\nmust_reach " + path);
     EXPECT_TRUE(plan.ok());
     plans.push_back(*plan);
   }

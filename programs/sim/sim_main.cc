@@ -76,8 +76,8 @@ bool parse(const std::vector<std::string_view>& words, Arguments& out) {
   return out.replay || out.mutants || out.list || out.gate == (out.runner.seeds == 0);
 }
 
-const Plan* find(const std::vector<Plan>& plans, const std::string& name) {
-  for (const Plan& plan : plans) {
+const SimulationPlan* find(const std::vector<SimulationPlan>& plans, const std::string& name) {
+  for (const SimulationPlan& plan : plans) {
     if (plan.name == name) {
       return &plan;
     }
@@ -85,9 +85,9 @@ const Plan* find(const std::vector<Plan>& plans, const std::string& name) {
   return nullptr;
 }
 
-int replay(const std::vector<Plan>& plans, const Arguments& arguments) {
-  const Plan* plan = arguments.runner.plan.empty() ? &plans[arguments.seed % plans.size()]
-                                                   : find(plans, arguments.runner.plan);
+int replay(const std::vector<SimulationPlan>& plans, const Arguments& arguments) {
+  const SimulationPlan* plan = arguments.runner.plan.empty() ? &plans[arguments.seed % plans.size()]
+                                                             : find(plans, arguments.runner.plan);
   if (plan == nullptr) {
     std::printf("no such plan: %s\n", arguments.runner.plan.c_str());
     return 2;
@@ -113,7 +113,7 @@ int replay(const std::vector<Plan>& plans, const Arguments& arguments) {
   return report.failure.empty() ? 0 : 1;
 }
 
-int many(const std::vector<Plan>& plans, const Arguments& arguments) {
+int many(const std::vector<SimulationPlan>& plans, const Arguments& arguments) {
   const Totals totals = run_many(plans, arguments.runner);
   for (const std::string& path : totals.unreached) {
     std::printf("NEVER REACHED %s\n", path.c_str());
@@ -140,13 +140,13 @@ int main_of(const std::vector<std::string_view>& words) {
     std::fputs(std::string(kUsage).c_str(), stdout);
     return 2;
   }
-  const Result<std::vector<Plan>> plans = load_plans();
+  const Result<std::vector<SimulationPlan>> plans = load_plans();
   if (!plans.ok()) {
     std::printf("%s\n", plans.status().to_string().c_str());
     return 2;
   }
   if (arguments.list) {
-    for (const Plan& plan : *plans) {
+    for (const SimulationPlan& plan : *plans) {
       std::printf("%s\n", plan.name.c_str());
     }
     return 0;

@@ -6,13 +6,13 @@
 
 namespace quorate::stream {
 
-Barriers::~Barriers() {
+Checkpointer::~Checkpointer() {
   if (writing_.valid()) {
     writing_.wait();  // the writer thread uses checkpoint_
   }
 }
 
-Result<std::optional<Checkpoint>> Barriers::newest() {
+Result<std::optional<Checkpoint>> Checkpointer::newest() {
   auto checkpoint = store_->newest();
   if (checkpoint.ok() && checkpoint->has_value()) {
     number_ = (*checkpoint)->name.number;
@@ -21,7 +21,7 @@ Result<std::optional<Checkpoint>> Barriers::newest() {
   return checkpoint;
 }
 
-void Barriers::begin(Checkpoint checkpoint, Fill fill, Clock::time_point since) {
+void Checkpointer::begin(Checkpoint checkpoint, Fill fill, Clock::time_point since) {
   checkpoint_ = std::move(checkpoint);
   number_ = checkpoint_.name.number;
   next_ = since + pause_;
@@ -44,7 +44,7 @@ void Barriers::begin(Checkpoint checkpoint, Fill fill, Clock::time_point since) 
   costs_.pause_max = std::max<std::chrono::nanoseconds>(costs_.pause_max, pause);
 }
 
-Result<bool> Barriers::completed(bool wait) {
+Result<bool> Checkpointer::completed(bool wait) {
   if (!writing_.valid() ||
       (!wait && writing_.wait_for(std::chrono::seconds(0)) != std::future_status::ready)) {
     return false;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Barriers: decides when a job takes a checkpoint, and writes it on a background thread while the
-// job continues. A barrier is the point between two batches at which the state is captured.
+// Checkpointer: decides when a job takes a checkpoint, and writes it on a background thread while
+// the job continues. A barrier is the point between two batches at which the state is captured.
 #pragma once
 
 #include <chrono>
@@ -14,7 +14,7 @@
 namespace quorate::stream {
 
 // These counters show what checkpoints cost.
-struct BarrierCosts {
+struct CheckpointCosts {
   uint64_t count = 0;
   uint64_t bytes = 0;
   uint64_t bytes_max = 0;
@@ -25,13 +25,13 @@ struct BarrierCosts {
   std::chrono::nanoseconds took_max = {};
 };
 
-class Barriers {
+class Checkpointer {
  public:
   using Clock = std::chrono::steady_clock;
 
-  Barriers(std::unique_ptr<Checkpoints> store, std::chrono::milliseconds pause)
+  Checkpointer(std::unique_ptr<Checkpoints> store, std::chrono::milliseconds pause)
       : store_(std::move(store)), pause_(pause) {}
-  ~Barriers();
+  ~Checkpointer();
 
   // Returns the newest complete checkpoint. New checkpoints continue its numbering.
   [[nodiscard]] Result<std::optional<Checkpoint>> newest();
@@ -62,7 +62,7 @@ class Barriers {
   [[nodiscard]] Result<bool> completed(bool wait);
 
   [[nodiscard]] Checkpoints& store() const { return *store_; }
-  [[nodiscard]] const BarrierCosts& costs() const { return costs_; }
+  [[nodiscard]] const CheckpointCosts& costs() const { return costs_; }
 
  private:
   const std::unique_ptr<Checkpoints> store_;
@@ -74,7 +74,7 @@ class Barriers {
   std::future<Status> writing_;
   Clock::time_point begun_;
   Clock::time_point written_;  // set by the writer thread before `writing_` is ready
-  BarrierCosts costs_;
+  CheckpointCosts costs_;
 };
 
 }  // namespace quorate::stream

@@ -4,9 +4,9 @@
 // Job::save() writes this format:
 //
 //   version u8, engine
-//   number of sources, for each: table, its shape, Feed::save()
+//   number of sources, for each: table, its shape, SourceFeed::save()
 //   number of queries, for each: target, the kind of its sink, the query's shape, Sink::seal()
-//   the state of each query (from Graph::save()), as encoded by StateLog::add()
+//   the state of each query (from OperatorGraph::save()), as encoded by StateLog::add()
 //
 // The "shape" of a table or query is a text that describes the parts of its definition on which the
 // saved state depends. An edited script can resume from the checkpoint only if the shapes of the

@@ -81,8 +81,8 @@ struct Checkpoint {
   int64_t event_time = 0;
   std::string slowest = {};                      // the table with the lowest watermark
   std::map<std::string, uint64_t> sources = {};  // rows read from each table
-  Losses losses = {};
-  Load load = {};
+  DroppedInput losses = {};
+  LoadMetrics load = {};
 };
 
 class Checkpoints {

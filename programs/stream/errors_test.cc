@@ -93,7 +93,7 @@ TEST_F(JobErrors, wrong_options_are_found_before_the_job_runs) {
     const auto job = Job::make(
         {{"job.sql",
           "\nCREATE TABLE t (n BIGINT, seen TIMESTAMP) WITH (connector = " + options + ");"}},
-        Job::Output::kRefused);
+        Job::OutputMode::kRefused);
     EXPECT_TRUE(job.status().message().starts_with("job.sql:2:1: table t: " + text))
         << options << "\n"
         << job.status().message();

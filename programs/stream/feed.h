@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Feed: reads a table, tracks its watermark, and passes the rows and the watermark to the operators
-// that use the table.
+// SourceFeed: reads a table, tracks its watermark, and passes the rows and the watermark to the
+// operators that use the table.
 //
 // In a parallel job (parts.h), each reader thread has a feed for each table. The main job also has
 // a feed for each table, but that feed reads nothing. It tracks the progress of the reader threads,
@@ -20,7 +20,7 @@
 
 namespace quorate::stream {
 
-class Feed {
+class SourceFeed {
  public:
   // Adds an operator that receives the table's rows. `windows` are the time windows of the
   // operator's query. The feed needs them to detect late rows, and to advance the watermark in the
@@ -101,11 +101,11 @@ class Feed {
   [[nodiscard]] std::vector<std::string> take_released() { return std::exchange(released_, {}); }
 
  private:
-  struct Target {
+  struct FeedTarget {
     Operator* source = nullptr;
     std::string place;
   };
-  [[nodiscard]] static Status push_to(const std::vector<Target>& targets, Batch& rows);
+  [[nodiscard]] static Status push_to(const std::vector<FeedTarget>& targets, Batch& rows);
   [[nodiscard]] Status each_position(Reader& reader,
                                      const std::function<Status(std::string_view)>& visit) const;
   // Fills in the arrival time column, if the table has one, and delivers the rows.
@@ -123,9 +123,9 @@ class Feed {
 
   std::unique_ptr<Source> source_;
   std::string table_;
-  std::vector<Target> targets_;
-  std::vector<Target> late_targets_;
-  std::vector<Target> skipped_targets_;
+  std::vector<FeedTarget> targets_;
+  std::vector<FeedTarget> late_targets_;
+  std::vector<FeedTarget> skipped_targets_;
   std::vector<kernel::Window> windows_;
   Time grain_ = 0;      // every window ends at a multiple of this; 0: no windows
   size_t columns_ = 0;  // number of table columns; the watermark column follows them

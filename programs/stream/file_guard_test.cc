@@ -24,7 +24,7 @@ class Files : public testing::Test {
   }
 
   // Returns a new attempt, which owns the job until a later attempt is created.
-  Attempt attempt() {
+  JobAttempt attempt() {
     const int number = ++newest_;
     return {.name = "job " + std::to_string(number), .check = [this, number] {
               return number == newest_ ? Status::success() : Status(Code::kLeaseLost, "old");
@@ -45,7 +45,7 @@ TEST_F(Files, a_superseded_job_attempt_cannot_change_the_file) {
   const auto first = open_output(table_, false, attempt());
   ASSERT_TRUE(first.ok()) << first.status().message();
   EXPECT_TRUE(first->put(0, "one\n").ok());
-  const Attempt slow = attempt();
+  const JobAttempt slow = attempt();
   const auto last = open_output(table_, true, attempt());
   ASSERT_TRUE(last.ok()) << last.status().message();
   EXPECT_TRUE(last->put(4, "two\n").ok());
@@ -59,7 +59,7 @@ TEST_F(Files, two_jobs_cannot_write_to_one_file) {
   const auto first = open_output(table_, false, attempt());
   ASSERT_TRUE(first.ok()) << first.status().message();
   const auto other = open_output(
-      table_, false, Attempt{.name = "other", .check = [] { return Status::success(); }});
+      table_, false, JobAttempt{.name = "other", .check = [] { return Status::success(); }});
   ASSERT_TRUE(other.ok()) << other.status().message();
   EXPECT_EQ(first->put(0, "one\n").code(), Code::kPreconditionFailed);
 }

@@ -7,7 +7,7 @@
 namespace quorate::stream {
 namespace {
 
-struct Hint {
+struct ErrorHint {
   std::string_view word;  // the token at which the parser fails
   std::string_view line;  // text that the failing line must contain
   std::string_view text;
@@ -16,7 +16,7 @@ struct Hint {
 constexpr std::string_view kSource = "Write CREATE TABLE name (...) WITH (connector = '...')";
 constexpr std::string_view kWindow = "Write FROM tumble(table, time, INTERVAL 10 MINUTE)";
 
-constexpr Hint kHints[] = {
+constexpr ErrorHint kHints[] = {
     {"FOR", "WATERMARK", "Write WITH (..., watermark = 'time - INTERVAL 5 SECOND')"},
     {"TABLE", "TABLE(", kWindow},
     {"TABLE", "(TABLE ", kWindow},
@@ -48,7 +48,7 @@ std::string hint_for(std::string_view error) {
   if (text.find("NOT ALLOWED INSIDE OF GENERATED COLUMN") != std::string::npos) {
     return "In a computed column, refer to a nested field like this: (payload).sent";
   }
-  for (const Hint& hint : kHints) {
+  for (const ErrorHint& hint : kHints) {
     const std::string stop = "SYNTAX ERROR AT OR NEAR \"" + std::string(hint.word) + "\"\n";
     const size_t found = text.find(stop);
     if (found != std::string::npos &&

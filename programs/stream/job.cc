@@ -65,8 +65,8 @@ const kernel::Node* find_upstream(const kernel::Plan& plan, const kernel::Node& 
   return found;
 }
 
-// Returns the time windows of a plan, so that the reader of an input table (Feed) knows at which
-// times a window may close.
+// Returns the time windows of a plan, so that the reader of an input table (SourceFeed) knows at
+// which times a window may close.
 //
 // A node that reads the output of a sliding window aggregation is a special case. It declares a
 // tumbling window (slide == size), but closes a window after every slide of the aggregation. So the
@@ -120,9 +120,9 @@ std::string describe(const kernel::Statement& query) {
 
 }  // namespace
 
-Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Output output,
+Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, OutputMode output,
                                        Cluster* cluster, std::unique_ptr<kernel::Engine> engine,
-                                       const Allowance& allowance) {
+                                       const ResourceLimits& allowance) {
   if (engine == nullptr) {
     auto opened = kernel::Engine::open();
     RETURN_IF_ERROR(opened);
@@ -139,7 +139,7 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Outpu
   job->output_ = output;
   job->cluster_ = cluster;
   job->scripts_ = scripts;
-  if (output != Output::kValidated) {
+  if (output != OutputMode::kValidated) {
     job->engine_->know_ends(is_complete);
   }
   for (const Script& script : scripts) {
@@ -193,12 +193,13 @@ Status Job::check_unused_options() const {
 }
 
 Status Job::check(const kernel::Statement& statement) const {
-  if (statement.kind == Kind::kQuery && statement.target.empty() && output_ == Output::kRefused) {
+  if (statement.kind == Kind::kQuery && statement.target.empty() &&
+      output_ == OutputMode::kRefused) {
     return Status(Code::kInvalidArgument,
                   "a job in a cluster has no standard output: use INSERT INTO a table");
   }
   if (const std::string silence = silence_of(statement);
-      !silence.empty() && output_ == Output::kRefused) {
+      !silence.empty() && output_ == OutputMode::kRefused) {
     return Status(Code::kInvalidArgument, silence);
   }
   if (statement.kind != Kind::kTable) {
@@ -223,13 +224,13 @@ Status Job::claim(const kernel::Statement& query) {
   if (query.kind != Kind::kQuery) {
     return Status::success();
   }
-  std::vector<Claim> claims = {{query.target, true}};
+  std::vector<FileUse> claims = {{query.target, true}};
   for (const kernel::Node& node : query.plan.nodes) {
     if (node.kind == kernel::Node::Kind::kSource) {
       claims.push_back({node.table, false});
     }
   }
-  for (const Claim& claim : claims) {
+  for (const FileUse& claim : claims) {
     const auto table = tables_.find(claim.table);
     if (table == tables_.end() || table->second.is_view) {
       continue;
@@ -246,7 +247,7 @@ Status Job::claim(const kernel::Statement& query) {
       std::error_code ignored;
       return std::filesystem::equivalent(known.first, place, ignored);
     });
-    const Claim& first =
+    const FileUse& first =
         (linked == claims_.end() ? claims_.emplace(place, claim).first : linked)->second;
     const bool is_alone = first.writes || claim.writes || place == kStandardInput || reads_queue;
     if (is_alone && first != claim) {
@@ -262,13 +263,13 @@ Status Job::claim(const kernel::Statement& query) {
 // Fails if this job cannot access the table. A local job needs --cluster for a table that is stored
 // in a cluster, and a job in a cluster cannot use standard input or output.
 Status Job::check_place(const kernel::Table& table) const {
-  if (is_in_cluster(table) && cluster_ == nullptr && output_ != Output::kRefused) {
+  if (is_in_cluster(table) && cluster_ == nullptr && output_ != OutputMode::kRefused) {
     return Status(
         Code::kInvalidArgument,
         "table " + table.name + " is stored in a cluster: specify its address with --cluster");
   }
   const std::string connector = option(table, "connector");
-  if (output_ == Output::kRefused && (connector == "stdin" || connector == "stdout")) {
+  if (output_ == OutputMode::kRefused && (connector == "stdin" || connector == "stdout")) {
     return Status(Code::kInvalidArgument,
                   "table " + table.name + ": a job in a cluster cannot use " + connector);
   }
@@ -277,11 +278,11 @@ Status Job::check_place(const kernel::Table& table) const {
 
 Result<std::unique_ptr<Sink>> Job::make_sink(const kernel::Statement& query, bool is_resumed) {
   const auto& columns = query.plan.columns;
-  if (output_ == Output::kNowhere || query.plan.is_view) {
+  if (output_ == OutputMode::kNowhere || query.plan.is_view) {
     return std::unique_ptr<Sink>(std::make_unique<NullSink>());
   }
   if (query.target.empty()) {
-    if (output_ == Output::kTable) {
+    if (output_ == OutputMode::kTable) {
       return make_table_sink(*engine_, columns, standard_output());
     }
     return make_line_sink(*engine_, columns, false, false, {standard_output()});
@@ -306,9 +307,10 @@ Result<std::unique_ptr<Sink>> Job::make_sink(const kernel::Statement& query, boo
 
 // All queries into a table share one sink, because two sinks would overwrite each other.
 Result<std::shared_ptr<Sink>> Job::sink_of(const kernel::Statement& query, bool is_resumed) {
-  const auto known = std::find_if(running_.begin(), running_.end(), [&query](const Running& one) {
-    return !query.target.empty() && one.statement->target == query.target;
-  });
+  const auto known =
+      std::find_if(running_.begin(), running_.end(), [&query](const ActiveQuery& one) {
+        return !query.target.empty() && one.statement->target == query.target;
+      });
   if (known != running_.end()) {
     return known->sink;
   }
@@ -335,7 +337,7 @@ Status Job::start(bool is_resumed) {
     for (const kernel::Window& window : windows_of(statement)) {
       grain = statement.plan.is_view ? std::gcd(grain, window.slide) : 0;
     }
-    auto graph = std::make_unique<Graph>(statement.plan, **sink, grain);
+    auto graph = std::make_unique<OperatorGraph>(statement.plan, **sink, grain);
     RETURN_IF_ERROR(connect(statement, *graph));
     running_.push_back({&statement, &statement.plan, std::move(*sink), std::move(graph)});
     steps_.add(statement.plan, statement.target, functions_->steps());
@@ -374,8 +376,8 @@ Status Job::open_feeds() {
   return Status::success();
 }
 
-const Job::Running* Job::running_view(const std::string& name) const {
-  const auto found = std::ranges::find_if(running_, [&name](const Running& one) {
+const Job::ActiveQuery* Job::running_view(const std::string& name) const {
+  const auto found = std::ranges::find_if(running_, [&name](const ActiveQuery& one) {
     return one.plan->is_view && one.statement->target == name;
   });
   return found == running_.end() ? nullptr : &*found;
@@ -391,14 +393,14 @@ std::vector<kernel::Window> Job::windows_of(const kernel::Statement& query) cons
   return windows;
 }
 
-Status Job::connect(const kernel::Statement& query, const Graph& graph) {
+Status Job::connect(const kernel::Statement& query, const OperatorGraph& graph) {
   const std::vector<kernel::Window> windows = windows_of(query);
   for (const kernel::Node& node : query.plan.nodes) {
     if (node.kind != kernel::Node::Kind::kSource) {
       continue;
     }
     Operator& target = *graph.source(node.table);
-    if (const Running* const view = running_view(node.table)) {
+    if (const ActiveQuery* const view = running_view(node.table)) {
       view->graph->share_with(target);
       continue;
     }
@@ -436,7 +438,7 @@ Status Job::run() {
   if (checkpoint) {
     RETURN_IF_ERROR(restore(*checkpoint));
   }
-  for (const Running& query : running_) {
+  for (const ActiveQuery& query : running_) {
     RETURN_IF_ERROR(query.at(query.graph->begin()));
   }
   return blame_memory(parts_ > 1 ? read_in_parts() : read_all());
@@ -444,7 +446,7 @@ Status Job::run() {
 
 Status Job::read_all() {
   while (true) {
-    Feed* const next = next_feed();
+    SourceFeed* const next = next_feed();
     if (next == nullptr || is_done()) {
       return finish();
     }
@@ -468,7 +470,7 @@ Status Job::read_all() {
 // watermark goes first, because windows cannot close until that watermark advances. A feed without
 // an event time is treated as tied for the lowest watermark, and tied feeds take turns. If no feed
 // has rows, all are polled in turn, because a source advances its watermark only when it is read.
-Feed* Job::next_feed() {
+SourceFeed* Job::next_feed() {
   Time slowest = kernel::kEndOfTime;
   for (const auto& [name, feed] : feeds_) {
     const bool has_time = feed.reached() != kernel::kBeginOfTime;
@@ -476,8 +478,8 @@ Feed* Job::next_feed() {
       slowest = std::min(slowest, feed.reached());
     }
   }
-  Feed* next = nullptr;
-  const auto place = [slowest](const Feed& feed) {
+  SourceFeed* next = nullptr;
+  const auto place = [slowest](const SourceFeed& feed) {
     const bool is_ready = feed.source().is_ready();
     const Time reached = feed.reached() == kernel::kBeginOfTime ? slowest : feed.reached();
     return std::tuple(!is_ready, is_ready ? reached : kernel::kBeginOfTime,
@@ -500,7 +502,7 @@ Status Job::finish() {
   } else {
     RETURN_IF_ERROR(flush());
   }
-  for (const Running& one : running_) {
+  for (const ActiveQuery& one : running_) {
     RETURN_IF_ERROR(one.at_sink(one.sink->finish()));
   }
   return Status::success();
@@ -509,7 +511,7 @@ Status Job::finish() {
 Status Job::catch_up(const Source* source) {
   using Clock = std::chrono::steady_clock;
   const auto is_busy = [source] { return source != nullptr && source->is_ready(); };
-  for (const Running& one : running_) {
+  for (const ActiveQuery& one : running_) {
     while (one.graph->is_behind()) {
       const Clock::time_point begin = Clock::now();
       if (is_busy() && begin < next_catch_up_) {
@@ -524,7 +526,7 @@ Status Job::catch_up(const Source* source) {
 }
 
 Status Job::flush_deferred() {
-  for (const Running& one : running_) {
+  for (const ActiveQuery& one : running_) {
     RETURN_IF_ERROR(one.at(one.graph->flush_deferred()));
   }
   RETURN_IF_ERROR(update(!barriers_ && parts_ == 1));
@@ -533,7 +535,7 @@ Status Job::flush_deferred() {
 
 size_t Job::held_bytes() const {
   size_t held = 0;
-  for (const Running& query : running_) {
+  for (const ActiveQuery& query : running_) {
     held += query.sink->held_bytes();
   }
   return held;
@@ -546,7 +548,7 @@ bool Job::has_ended() const {
 
 Status Job::flush() {
   const bool ended = has_ended();
-  for (Running& one : running_) {
+  for (ActiveQuery& one : running_) {
     if (!ended && one.sink->wants_preview()) {
       RETURN_IF_ERROR(preview(one));
     }
@@ -557,15 +559,15 @@ Status Job::flush() {
 
 // Shows an interim result of a query that emits rows only when its input ends. The end of input is
 // signalled to a copy of the query's operators, so that the query itself can continue.
-Status Job::preview(Running& query) {
+Status Job::preview(ActiveQuery& query) {
   const auto& nodes = query.plan->nodes;
   if (std::none_of(nodes.begin(), nodes.end(), waits_for_end) || query.plan->is_updating()) {
     return Status::success();
   }
-  const auto state = query.graph->save(Scope::kAll);
+  const auto state = query.graph->save(SnapshotScope::kAll);
   RETURN_IF_ERROR(state);
   query.sink->begin_preview();
-  Graph copy(*query.plan, *query.sink);
+  OperatorGraph copy(*query.plan, *query.sink);
   RETURN_IF_ERROR(copy.restore({*state}));
   RETURN_IF_ERROR(copy.end_inputs());
   query.sink->end_preview();
@@ -640,9 +642,9 @@ std::string Job::silence_of(const kernel::Statement& query) const {
   return {};
 }
 
-Losses Job::losses() const {
-  Losses losses;
-  for (const Running& one : running_) {
+DroppedInput Job::losses() const {
+  DroppedInput losses;
+  for (const ActiveQuery& one : running_) {
     losses.late += one.graph->late_rows();
     losses.timeless += one.graph->timeless_rows();
   }
@@ -684,10 +686,10 @@ std::vector<std::string> Job::notes() const {
   return notes;
 }
 
-Making Job::making() const {
-  Making all;
+GeneratorStats Job::making() const {
+  GeneratorStats all;
   for (const auto& [name, feed] : feeds_) {
-    if (const Making* const one = feed.has_source() ? feed.source().making() : nullptr) {
+    if (const GeneratorStats* const one = feed.has_source() ? feed.source().making() : nullptr) {
       all.processor_time += one->processor_time;
       all.latencies.merge(one->latencies);
     }
@@ -713,7 +715,7 @@ std::string shape_of(const kernel::Table& table) {
   for (const auto& [option, value] : table.options) {
     text += may_change(option) ? "" : option + '=' + value + ' ';
   }
-  for (const kernel::Computed& column : table.computed) {
+  for (const kernel::ComputedColumn& column : table.computed) {
     text += column.name + " AS " + column.expression + ' ';
   }
   for (const std::string& column : table.key) {
@@ -751,7 +753,7 @@ bool Job::add_shape(const kernel::Plan& plan, std::string& text) const {
       text += ' ' + std::to_string(input);
     }
     text += '\n';
-    const Running* const view = running_view(node.table);
+    const ActiveQuery* const view = running_view(node.table);
     const bool view_has_state = view != nullptr && add_shape(*view->plan, text);
     has_state = has_state || view_has_state || keeps_state(node);
   }
@@ -760,13 +762,13 @@ bool Job::add_shape(const kernel::Plan& plan, std::string& text) const {
 
 // Returns a description of the query, which must be unchanged for its saved state to be restored.
 // It is "" for a stateless query, which may therefore be edited freely between restarts.
-std::string Job::shape_of_query(const Running& query) const {
+std::string Job::shape_of_query(const ActiveQuery& query) const {
   std::string text;
   return add_shape(*query.plan, text) ? text : "";
 }
 
 // Names the type of the query's sink, which determines the format of its rows in a checkpoint.
-std::string Job::kind_of_sink(const Running& query) const {
+std::string Job::kind_of_sink(const ActiveQuery& query) const {
   const auto found = tables_.find(query.statement->target);
   if (found == tables_.end()) {
     return "";
@@ -778,7 +780,7 @@ std::string Job::kind_of_sink(const Running& query) const {
 
 // Captures everything that belongs to the checkpoint. The returned function serializes the state
 // while the job continues.
-Result<Barriers::Fill> Job::save() {
+Result<Checkpointer::Fill> Job::save() {
   std::string bytes;
   Writer writer(bytes);
   writer.u8(CheckpointImage::kVersion);
@@ -797,10 +799,10 @@ Result<Barriers::Fill> Job::save() {
     writer.bytes(shape_of(tables_.at(table)));
     writer.bytes(*state);
   }
-  const Scope scope = log_.next();
+  const SnapshotScope scope = log_.next();
   std::vector<kernel::Snapshot> states;
   writer.varint(running_.size());
-  for (const Running& query : running_) {
+  for (const ActiveQuery& query : running_) {
     auto state = query.graph->snapshot(scope);
     RETURN_IF_ERROR(state);
     states.push_back(std::move(*state));
@@ -813,19 +815,20 @@ Result<Barriers::Fill> Job::save() {
     writer.bytes(*rows);
   }
   head_ = std::make_shared<const std::string>(std::move(bytes));
-  return Barriers::Fill([this, scope, states = std::move(states), head = head_](Checkpoint& made) {
-    std::string all;
-    for (const kernel::Snapshot& one : states) {
-      const auto state = one();
-      RETURN_IF_ERROR(state);
-      all.reserve(all.size() + state->size() + 10);
-      Writer(all).bytes(*state);
-    }
-    const std::string log = log_.add(scope, std::move(all), made.name);
-    made.bytes.reserve(head->size() + log.size());
-    made.bytes.append(*head).append(log);
-    return Status::success();
-  });
+  return Checkpointer::Fill(
+      [this, scope, states = std::move(states), head = head_](Checkpoint& made) {
+        std::string all;
+        for (const kernel::Snapshot& one : states) {
+          const auto state = one();
+          RETURN_IF_ERROR(state);
+          all.reserve(all.size() + state->size() + 10);
+          Writer(all).bytes(*state);
+        }
+        const std::string log = log_.add(scope, std::move(all), made.name);
+        made.bytes.reserve(head->size() + log.size());
+        made.bytes.append(*head).append(log);
+        return Status::success();
+      });
 }
 
 // Tables and queries that are new in the script start empty. The state of removed ones is dropped.
@@ -878,7 +881,7 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage&
   const auto states = log_.restore(image.log, checkpoint.name, read);
   RETURN_IF_ERROR(states);
   std::vector<Reader> readers(states->begin(), states->end());
-  std::vector<const Running*> restored;
+  std::vector<const ActiveQuery*> restored;
   for (const CheckpointImage::Query& query : image.queries) {
     std::vector<std::string_view> of_query;
     for (Reader& reader : readers) {
@@ -913,25 +916,25 @@ Status Job::restore_queries(const Checkpoint& checkpoint, const CheckpointImage&
   // log_, if the list of queries has changed or the job started from another job's checkpoint.
   const bool is_same =
       std::equal(running_.begin(), running_.end(), restored.begin(), restored.end(),
-                 [](const Running& one, const Running* old) { return &one == old; });
+                 [](const ActiveQuery& one, const ActiveQuery* old) { return &one == old; });
   if (!is_same || checkpoint.is_foreign) {
     log_ = StateLog();
     return Status::success();
   }
-  // Reset the operators' change tracking, by calling save() with Scope::kNothing. Otherwise the
-  // next incremental checkpoint would treat all restored state as changed, and write it again.
-  for (const Running& query : running_) {
-    RETURN_IF_ERROR(query.graph->save(Scope::kNothing));
+  // Reset the operators' change tracking, by calling save() with SnapshotScope::kNothing. Otherwise
+  // the next incremental checkpoint would treat all restored state as changed, and write it again.
+  for (const ActiveQuery& query : running_) {
+    RETURN_IF_ERROR(query.graph->save(SnapshotScope::kNothing));
   }
   return Status::success();
 }
 
 // Fails if a query that was added since the checkpoint reads a restored materialized view that can
 // retract rows. The query would receive retractions of rows that it has never seen.
-Status Job::check_new_queries(const std::vector<const Running*>& restored) const {
-  for (const Running& query : running_) {
+Status Job::check_new_queries(const std::vector<const ActiveQuery*>& restored) const {
+  for (const ActiveQuery& query : running_) {
     for (const kernel::Node& node : query.plan->nodes) {
-      const Running* const view = running_view(node.table);
+      const ActiveQuery* const view = running_view(node.table);
       if (view != nullptr && view->plan->is_updating() &&
           std::ranges::count(restored, view) != std::ranges::count(restored, &query)) {
         return Status(Code::kPreconditionFailed,
@@ -947,10 +950,11 @@ Status Job::check_new_queries(const std::vector<const Running*>& restored) const
 
 // Finds the query of the current script that corresponds to a query in the checkpoint. Returns null
 // if no query writes to `target` any more. Fails if the query's description (`shape`) has changed.
-Result<const Job::Running*> Job::find_query(std::string_view target, std::string_view shape,
-                                            const std::vector<const Running*>& restored) const {
+Result<const Job::ActiveQuery*> Job::find_query(
+    std::string_view target, std::string_view shape,
+    const std::vector<const ActiveQuery*>& restored) const {
   bool has_target = false;
-  for (const Running& query : running_) {
+  for (const ActiveQuery& query : running_) {
     if (query.statement->target == target &&
         std::find(restored.begin(), restored.end(), &query) == restored.end()) {
       has_target = true;
@@ -974,15 +978,16 @@ Status Job::export_state(const Checkpoint& checkpoint, const std::string& direct
   parts_ = 2;
   RETURN_IF_ERROR(start(true));
   RETURN_IF_ERROR(restore(checkpoint));
-  for (const Running& query : running_) {
+  for (const ActiveQuery& query : running_) {
     size_t number = 0;
     for (size_t node = 0; node < query.plan->nodes.size(); ++node) {
       for (size_t input = 0; input < query.plan->nodes[node].inputs.size(); ++input) {
         const std::string path =
             directory + "/" + query.statement->target + "-" + std::to_string(++number) + ".parquet";
-        RETURN_IF_ERROR(engine_->write_files({.path = path}, [&](const kernel::Visit& visit) {
-          return query.graph->show(node, input, visit);
-        }));
+        RETURN_IF_ERROR(
+            engine_->write_files({.path = path}, [&](const kernel::BatchVisitor& visit) {
+              return query.graph->show(node, input, visit);
+            }));
       }
     }
   }
@@ -998,7 +1003,7 @@ Status Job::check_marks(const std::optional<Checkpoint>& checkpoint) {
 
 std::string Job::save_marks() {
   std::vector<std::string> tables;
-  for (const Running& query : running_) {
+  for (const ActiveQuery& query : running_) {
     if (!barriers_ || query.sink->held_bytes() > 0) {
       tables.push_back(query.statement->target);
     }
@@ -1018,7 +1023,7 @@ Status Job::publish() {
   const auto image = CheckpointImage::read(*head_);
   RETURN_IF_ERROR(image);
   for (size_t i = 0; i < running_.size(); ++i) {
-    const Running& query = running_[i];
+    const ActiveQuery& query = running_[i];
     RETURN_IF_ERROR(query.at_sink(query.sink->put_out(image->queries[i].rows)));
   }
   for (const CheckpointImage::Source& source : image->sources) {
@@ -1040,12 +1045,12 @@ void Job::join_files() {
       log_.replace(joined->name, joined->bytes);
     }
   }
-  if (log_.is_long() && log_.next() == Scope::kChanges) {
+  if (log_.is_long() && log_.next() == SnapshotScope::kChanges) {
     joining_ = std::async(std::launch::async, [this, files = log_.files()] { return join(files); });
   }
 }
 
-Result<Job::Joined> Job::join(const std::vector<CheckpointName>& files) const {
+Result<Job::JoinedTable> Job::join(const std::vector<CheckpointName>& files) const {
   std::vector<std::string> states;
   // The compacted file must represent the same checkpoint as the last of `files`. So it gets a copy
   // of that last file's head, which holds the source positions and the sink rows.
@@ -1060,7 +1065,7 @@ Result<Job::Joined> Job::join(const std::vector<CheckpointName>& files) const {
   }
   std::vector<Reader> readers(states.begin(), states.end());
   std::string state;
-  for (const Running& query : running_) {
+  for (const ActiveQuery& query : running_) {
     std::vector<std::string_view> of_query;
     for (Reader& reader : readers) {
       of_query.push_back(reader.bytes());
@@ -1073,7 +1078,7 @@ Result<Job::Joined> Job::join(const std::vector<CheckpointName>& files) const {
   const CheckpointName name{
       .attempt = barriers_->store().attempt(), .number = files.back().number, .is_part = true};
   RETURN_IF_ERROR(barriers_->store().write(name, StateLog::whole(state, std::move(head))));
-  return Joined{name, state.size()};
+  return JoinedTable{name, state.size()};
 }
 
 // If a checkpoint has completed, writes its output rows to the sinks. Then begins the next
@@ -1082,18 +1087,18 @@ Result<Job::Joined> Job::join(const std::vector<CheckpointName>& files) const {
 Status Job::barrier(bool is_last) {
   const size_t held = held_bytes();
   const bool is_full = held > barriers_->store().held_bytes_max();
-  const auto begin = Barriers::Clock::now();
+  const auto begin = Checkpointer::Clock::now();
   // Backpressure: if the sinks buffer too much, block until the checkpoint in flight is complete.
   const auto completed = barriers_->completed(is_last || is_full);
   RETURN_IF_ERROR(completed);
   if (*completed) {
     RETURN_IF_ERROR(publish());
   }
-  meter_.add_blocked(Barriers::Clock::now() - begin);
+  meter_.add_blocked(Checkpointer::Clock::now() - begin);
   if (!is_last && !is_full && !barriers_->is_due(held > 0)) {
     return Status::success();
   }
-  const bool must_wait = std::any_of(running_.begin(), running_.end(), [](const Running& one) {
+  const bool must_wait = std::any_of(running_.begin(), running_.end(), [](const ActiveQuery& one) {
     return one.graph->delays_barrier();
   });
   if (must_wait && !is_last && !is_full && !barriers_->is_overdue()) {
@@ -1102,7 +1107,7 @@ Status Job::barrier(bool is_last) {
     return Status::success();
   }
   RETURN_IF_ERROR(update(true));
-  const auto since = Barriers::Clock::now();
+  const auto since = Checkpointer::Clock::now();
   join_files();
   auto state = save();
   RETURN_IF_ERROR(state);
@@ -1156,18 +1161,18 @@ Time time_of(const std::vector<PartialResult>& partials, const std::string& tabl
 
 }  // namespace
 
-// Job::Copy: each reader thread runs its own copy of the job, on its share of the input. The
-// original job (the "main job") outlives all copies.
-class Job::Copy final : public Part {
+// Job::ThreadInstance: each reader thread runs its own copy of the job, on its share of the input.
+// The original job (the "main job") outlives all copies.
+class Job::ThreadInstance final : public ReaderTask {
  public:
-  static Result<std::unique_ptr<Part>> make(const Job& whole, const Share& share) {
+  static Result<std::unique_ptr<ReaderTask>> make(const Job& whole, const ReaderShare& share) {
     auto job = Job::make(whole.scripts_, whole.output_, whole.cluster_, nullptr, whole.allowance_);
     RETURN_IF_ERROR(job);
     (*job)->share_ = share;
     (*job)->functions_->report_to(*whole.functions_);
     RETURN_IF_ERROR((*job)->start(true));
     for (auto& [name, feed] : (*job)->feeds_) {
-      const Feed& known = whole.feeds_.at(name);
+      const SourceFeed& known = whole.feeds_.at(name);
       feed.follow();
       for (const std::string& position : known.positions()) {
         if (feed.has_source()) {
@@ -1178,13 +1183,14 @@ class Job::Copy final : public Part {
     }
     const size_t held_max =
         whole.barriers_ ? whole.barriers_->store().held_bytes_max() / share.count : SIZE_MAX;
-    return std::unique_ptr<Part>(std::make_unique<Copy>(std::move(*job), held_max));
+    return std::unique_ptr<ReaderTask>(std::make_unique<ThreadInstance>(std::move(*job), held_max));
   }
 
-  Copy(std::unique_ptr<Job> job, size_t held_max) : job_(std::move(job)), held_max_(held_max) {}
+  ThreadInstance(std::unique_ptr<Job> job, size_t held_max)
+      : job_(std::move(job)), held_max_(held_max) {}
 
   Result<bool> work() override {
-    Feed* const next = job_->next_feed();
+    SourceFeed* const next = job_->next_feed();
     if (next == nullptr || job_->rows_read() - taken_ > kRowsAheadMax ||
         job_->held_bytes() > held_max_) {
       return false;
@@ -1193,7 +1199,7 @@ class Job::Copy final : public Part {
     return true;
   }
 
-  Result<PartialResult> collect(const Order& order) override {
+  Result<PartialResult> collect(const CollectRequest& order) override {
     PartialResult partial;
     taken_ = job_->rows_read();
     for (auto& [name, feed] : job_->feeds_) {
@@ -1210,7 +1216,7 @@ class Job::Copy final : public Part {
                                 .partitions = feed.source().partitions()};
       }
     }
-    for (const Running& query : job_->running_) {
+    for (const ActiveQuery& query : job_->running_) {
       auto state = query.graph->save_and_clear();
       RETURN_IF_ERROR(state);
       auto rows = query.sink->seal();
@@ -1228,11 +1234,11 @@ class Job::Copy final : public Part {
   // result for a query such as count(*), which only the main job may do.
   // REQUIRES: the operators hold no state (collect() moves it to the main job), so that the new
   // watermark closes no window in this thread.
-  static Status tell(Feed& feed, Time time) {
+  static Status tell(SourceFeed& feed, Time time) {
     return time == kernel::kEndOfTime ? Status::success() : feed.advance(time);
   }
 
-  Status obey(const Order& order) {
+  Status obey(const CollectRequest& order) {
     for (auto& [name, feed] : job_->feeds_) {
       if (feed.has_source()) {
         for (const std::string& position : order.released.at(name)) {
@@ -1255,13 +1261,13 @@ Status Job::read_in_parts() {
   // two steps. Finish that window now: the downstream operators must receive all of its rows before
   // merge() passes them a newer watermark from the reader threads.
   RETURN_IF_ERROR(catch_up(nullptr));
-  Order order;
+  CollectRequest order;
   for (const auto& [name, feed] : feeds_) {
     order.times[name] = feed.time();
     order.released[name] = {};
   }
-  const auto parts =
-      Parts::start(parts_, [this](const Share& share) { return Copy::make(*this, share); });
+  const auto parts = ReaderPool::start(
+      parts_, [this](const ReaderShare& share) { return ThreadInstance::make(*this, share); });
   RETURN_IF_ERROR(parts);
   while (true) {
     const auto begin = std::chrono::steady_clock::now();
@@ -1283,12 +1289,12 @@ Status Job::read_in_parts() {
 }
 
 Status Job::merge(const std::vector<PartialResult>& partials) {
-  std::map<std::string, Feed::Progress> progress;
+  std::map<std::string, SourceFeed::Progress> progress;
   for (size_t part = 0; part < partials.size(); ++part) {
     const PartialResult& partial = partials[part];
     steps_.note(part, partial.work);
     for (const auto& [name, table] : partial.tables) {
-      Feed::Progress& sum = progress[name];
+      SourceFeed::Progress& sum = progress[name];
       sum.positions.push_back(table.position);
       sum.rows += table.rows;
       sum.skipped += table.skipped;
@@ -1309,7 +1315,7 @@ Status Job::merge(const std::vector<PartialResult>& partials) {
 // Advances the watermarks. The main job must not get ahead of its reader threads, or it would close
 // windows for which they still accept rows. So the main job advances only to the watermarks that it
 // last sent to the readers in `order`. Then `order` is updated with the watermarks to send next.
-Status Job::tell_time(const std::vector<PartialResult>& partials, Order& order) {
+Status Job::tell_time(const std::vector<PartialResult>& partials, CollectRequest& order) {
   for (auto& [name, feed] : feeds_) {
     const Time reached = time_of(partials, name);
     Time& told = order.times.at(name);
@@ -1383,7 +1389,7 @@ Status Job::update(bool is_seen) {
   const auto begin = std::chrono::steady_clock::now();
   const auto rest = begin - updated_;
   const bool is_full = std::any_of(running_.begin(), running_.end(),
-                                   [](const Running& one) { return one.graph->is_full(); });
+                                   [](const ActiveQuery& one) { return one.graph->is_full(); });
   const bool has_rested = rest >= kRestPerUpdate * update_took_;
   const bool is_due = rest >= (barriers_ ? kUpdatePauseWithCheckpoints : kUpdatePause);
   // `is_seen` means that results would become visible right away. Without checkpoints, it is set
@@ -1391,7 +1397,7 @@ Status Job::update(bool is_seen) {
   if (!is_full && !(is_seen && !barriers_) && !(has_rested && (is_seen || is_due))) {
     return Status::success();
   }
-  for (const Running& one : running_) {
+  for (const ActiveQuery& one : running_) {
     RETURN_IF_ERROR(one.at(one.graph->update()));
   }
   updated_ = std::chrono::steady_clock::now();
@@ -1400,7 +1406,7 @@ Status Job::update(bool is_seen) {
 }
 
 bool Job::is_done() const {
-  return std::all_of(running_.begin(), running_.end(), [](const Running& one) {
+  return std::all_of(running_.begin(), running_.end(), [](const ActiveQuery& one) {
     return one.graph->is_done() || !one.graph->has_source() || one.plan->is_view;
   });
 }
@@ -1414,7 +1420,7 @@ Status Job::check_memory() {
   }
   memory_checked_ = now;
   uint64_t all = 0;
-  for (const Running& one : running_) {
+  for (const ActiveQuery& one : running_) {
     for (const size_t bytes : one.graph->bytes()) {
       all += bytes;
     }
@@ -1426,10 +1432,10 @@ Status Job::blame_memory(const Status& status) const {
   if (status.code() != Code::kResourceExhausted) {
     return status;
   }
-  const Running* query = nullptr;
+  const ActiveQuery* query = nullptr;
   const kernel::Node* node = nullptr;
   size_t max = 0;
-  for (const Running& one : running_) {
+  for (const ActiveQuery& one : running_) {
     const std::vector<size_t> bytes = one.graph->bytes();
     if (const auto largest = std::max_element(bytes.begin(), bytes.end()); *largest > max) {
       max = *largest;
@@ -1455,23 +1461,23 @@ constexpr size_t kPartitionsShown = 50;
 
 }  // namespace
 
-Load Job::load() {
-  Load load = meter_.measure(parts_);
+LoadMetrics Job::load() {
+  LoadMetrics load = meter_.measure(parts_);
   for (const auto& [table, feed] : feeds_) {
     load.lag += feed.lag();
   }
   load.checkpoint_time =
       std::chrono::duration_cast<std::chrono::milliseconds>(barriers_->costs().took_last);
   steps_.note(parts_ > 1 ? parts_ : 0, take_work());
-  load.steps = steps_.take_load(Steps::Clock::now());
+  load.steps = steps_.take_load(StepMetrics::Clock::now());
   if (!load.steps.empty()) {
     load.partitions = slowest_partitions();
   }
   return load;
 }
 
-std::vector<Work> Job::take_work() {
-  std::vector<Work> work = steps_.begin_work();
+std::vector<OperatorStats> Job::take_work() {
+  std::vector<OperatorStats> work = steps_.begin_work();
   for (auto& [table, feed] : feeds_) {
     steps_.add_reading(table, feed.take_work(), work);
   }

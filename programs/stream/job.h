@@ -31,28 +31,28 @@ struct Script {
   std::string text;
 };
 
-// Allowance: the resources that the owner of this machine grants to a job.
-struct Allowance {
+// The resources that the owner of this machine grants to a job.
+struct ResourceLimits {
   std::string python = {};    // Python interpreter; empty: Python functions are disabled
   uint64_t memory_bytes = 0;  // limit for state; 0: most of the machine's memory
 };
 
 class Job {
  public:
-  // Output says what happens to the rows of a query without INSERT:
+  // OutputMode says what happens to the rows of a query without INSERT:
   //   kLines       they are printed to standard output as JSON lines
   //   kTable       they are shown as a table on the terminal
   //   kNowhere     they are discarded
   //   kRefused     the query is rejected, because a job in a cluster has no standard output
   //   kValidated   there are none: the job is only checked, as if its tables were unbounded
-  enum class Output { kLines, kTable, kNowhere, kRefused, kValidated };
+  enum class OutputMode { kLines, kTable, kNowhere, kRefused, kValidated };
 
   // Plans the scripts. Later scripts can use the tables of earlier ones. `cluster` provides the
   // tables that are stored in Quorate, and must outlive the job. If `engine` is null, the job opens
   // one, which takes about 30 ms.
   [[nodiscard]] static Result<std::unique_ptr<Job>> make(
-      const std::vector<Script>& scripts, Output output, Cluster* cluster = nullptr,
-      std::unique_ptr<kernel::Engine> engine = nullptr, const Allowance& allowance = {});
+      const std::vector<Script>& scripts, OutputMode output, Cluster* cluster = nullptr,
+      std::unique_ptr<kernel::Engine> engine = nullptr, const ResourceLimits& allowance = {});
 
   // Sets the number of reader threads (parts.h). With 1, the thread that calls run() does the
   // reading. Must be called before run().
@@ -78,22 +78,22 @@ class Job {
   // Returns the warnings to print when the job ends, such as the counts of late and skipped rows.
   [[nodiscard]] std::vector<std::string> notes() const;
   [[nodiscard]] const std::vector<kernel::Statement>& statements() const { return statements_; }
-  [[nodiscard]] Losses losses() const;
+  [[nodiscard]] DroppedInput losses() const;
   [[nodiscard]] uint64_t rows_read() const;
   // Returns the CPU time and row latencies of all generator sources together, for benchmarks. The
   // result is empty for a parallel job, whose sources belong to the reader threads.
-  [[nodiscard]] Making making() const;
+  [[nodiscard]] GeneratorStats making() const;
   // Returns the number, size and duration of checkpoints. All are zero if checkpoints are disabled.
-  [[nodiscard]] BarrierCosts barrier_costs() const {
+  [[nodiscard]] CheckpointCosts barrier_costs() const {
     if (!barriers_) {
-      return BarrierCosts();
+      return CheckpointCosts();
     }
     return barriers_->costs();
   }
 
  private:
-  class Copy;  // the copy of this job that a reader thread runs
-  struct Running {
+  class ThreadInstance;  // the copy of this job that a reader thread runs
+  struct ActiveQuery {
     // These two functions add context to an error. at() prefixes it with the query's position in
     // the script, and at_sink() with the name of the table that the query writes.
     [[nodiscard]] Status at(const Status& status) const {
@@ -106,13 +106,13 @@ class Job {
     const kernel::Statement* statement = nullptr;
     const kernel::Plan* plan = nullptr;
     std::shared_ptr<Sink> sink;  // shared by all queries that write to the same table
-    std::unique_ptr<Graph> graph;
+    std::unique_ptr<OperatorGraph> graph;
   };
 
-  struct Claim {  // a table's use of a file or of standard input
+  struct FileUse {  // a table's use of a file or of standard input
     std::string table;
     bool writes = false;
-    bool operator==(const Claim&) const = default;
+    bool operator==(const FileUse&) const = default;
   };
   [[nodiscard]] Status check(const kernel::Statement& statement) const;
   // Explains why the query will never emit a row. Returns "" if it can emit rows.
@@ -122,19 +122,19 @@ class Job {
   // Fails if an option of a table has no effect, because no query reads or writes that table.
   [[nodiscard]] Status check_unused_options() const;
   // Returns the running query of the materialized view with this name, or null.
-  [[nodiscard]] const Running* running_view(const std::string& name) const;
+  [[nodiscard]] const ActiveQuery* running_view(const std::string& name) const;
   // Returns the windows of the query, and of the queries that read its materialized view.
   [[nodiscard]] std::vector<kernel::Window> windows_of(const kernel::Statement& query) const;
   [[nodiscard]] bool has_no_end(const kernel::Node& node) const;
   [[nodiscard]] Status start(bool is_resumed);
-  [[nodiscard]] Status connect(const kernel::Statement& query, const Graph& graph);
+  [[nodiscard]] Status connect(const kernel::Statement& query, const OperatorGraph& graph);
   [[nodiscard]] Status open_feeds();
   [[nodiscard]] Status read_all();
   [[nodiscard]] Result<std::unique_ptr<Sink>> make_sink(const kernel::Statement& query,
                                                         bool is_resumed);
   [[nodiscard]] Result<std::shared_ptr<Sink>> sink_of(const kernel::Statement& query,
                                                       bool is_resumed);
-  [[nodiscard]] Feed* next_feed();  // null: all have ended
+  [[nodiscard]] SourceFeed* next_feed();  // null: all have ended
   [[nodiscard]] bool has_ended() const;
   [[nodiscard]] size_t held_bytes() const;  // bytes of output that all sinks buffer
   [[nodiscard]] Status finish();
@@ -144,7 +144,7 @@ class Job {
   // arrive. If `source` is null, all remaining steps run.
   [[nodiscard]] Status catch_up(const Source* source);
   [[nodiscard]] Status flush();
-  [[nodiscard]] Status preview(Running& query);
+  [[nodiscard]] Status preview(ActiveQuery& query);
 
   // Checks that the query may write to its target table, and adapts the plan's output to that
   // table. For example, a query that retracts or replaces its earlier rows (operators/rounds.h)
@@ -163,11 +163,11 @@ class Job {
   // The next three functions run a job that has several reader threads (see parts.h).
   [[nodiscard]] Status read_in_parts();
   [[nodiscard]] Status merge(const std::vector<PartialResult>& partials);
-  [[nodiscard]] Status tell_time(const std::vector<PartialResult>& partials, Order& order);
+  [[nodiscard]] Status tell_time(const std::vector<PartialResult>& partials, CollectRequest& order);
 
   // The next functions take and restore checkpoints.
   [[nodiscard]] Status barrier(bool is_last);
-  [[nodiscard]] Result<Barriers::Fill> save();
+  [[nodiscard]] Result<Checkpointer::Fill> save();
   [[nodiscard]] Status restore(const Checkpoint& checkpoint);
   // Called when a checkpoint is complete. The sinks now write the output rows that were held back
   // and stored in the checkpoint. The sources may discard earlier input, which will never be
@@ -176,65 +176,66 @@ class Job {
   // Compacts the checkpoint files into one on another thread, once the incremental changes in them
   // are as large as the full state.
   void join_files();
-  struct Joined {
+  struct JoinedTable {
     CheckpointName name;
     size_t bytes = 0;  // size of the compacted state
   };
-  [[nodiscard]] Result<Joined> join(const std::vector<CheckpointName>& files) const;
+  [[nodiscard]] Result<JoinedTable> join(const std::vector<CheckpointName>& files) const;
   [[nodiscard]] Status restore_queries(const Checkpoint& checkpoint, const CheckpointImage& image);
   [[nodiscard]] bool add_shape(const kernel::Plan& plan, std::string& text) const;
-  [[nodiscard]] std::string shape_of_query(const Running& query) const;
+  [[nodiscard]] std::string shape_of_query(const ActiveQuery& query) const;
   // These functions prevent the job from starting with a state that is older than the contents of
   // its sinks. They use a version number per table, called a mark (worker/table_marks.h).
   [[nodiscard]] bool has_marks() const {
-    return cluster_ != nullptr && output_ != Output::kNowhere;
+    return cluster_ != nullptr && output_ != OutputMode::kNowhere;
   }
   [[nodiscard]] Status check_marks(const std::optional<Checkpoint>& checkpoint);
   [[nodiscard]] std::string save_marks();  // must precede Sink::seal()
 
-  [[nodiscard]] std::string kind_of_sink(const Running& query) const;
-  [[nodiscard]] Status check_new_queries(const std::vector<const Running*>& restored) const;
-  [[nodiscard]] Result<const Running*> find_query(
+  [[nodiscard]] std::string kind_of_sink(const ActiveQuery& query) const;
+  [[nodiscard]] Status check_new_queries(const std::vector<const ActiveQuery*>& restored) const;
+  [[nodiscard]] Result<const ActiveQuery*> find_query(
       std::string_view target, std::string_view shape,
-      const std::vector<const Running*>& restored) const;
+      const std::vector<const ActiveQuery*>& restored) const;
 
   // The next three functions compute the load metrics that are attached to checkpoints.
-  [[nodiscard]] Load load();
+  [[nodiscard]] LoadMetrics load();
   // Returns, for each step of the job (see steps.h), how many rows this thread has processed since
   // the last call and how long that took.
-  [[nodiscard]] std::vector<Work> take_work();
+  [[nodiscard]] std::vector<OperatorStats> take_work();
   [[nodiscard]] std::vector<PartitionLoad> slowest_partitions() const;
 
-  Allowance allowance_;
+  ResourceLimits allowance_;
   std::unique_ptr<JobFunctions> functions_;  // declared before engine_, which uses it
   std::unique_ptr<kernel::Engine> engine_;
   std::vector<Script> scripts_;
   std::vector<kernel::Statement> statements_;
   std::map<std::string, kernel::Table> tables_;
-  std::map<std::string, Claim> claims_;  // the first use of each file, by path
-  Output output_ = Output::kLines;
+  std::map<std::string, FileUse> claims_;  // the first use of each file, by path
+  OutputMode output_ = OutputMode::kLines;
   Cluster* cluster_ = nullptr;
-  std::vector<Running> running_;
-  std::map<std::string, Feed> feeds_;  // by table
-  StateLog log_;                       // owned by the writer thread while a checkpoint is in flight
+  std::vector<ActiveQuery> running_;
+  std::map<std::string, SourceFeed> feeds_;  // by table
+  StateLog log_;  // owned by the writer thread while a checkpoint is in flight
   // The part of the newest checkpoint that precedes the operator state: the source positions and
   // the rows for the sinks. publish() needs it once the checkpoint is complete.
   std::shared_ptr<const std::string> head_;
-  std::optional<Barriers> barriers_;     // declared after the members that its thread uses
-  std::future<Result<Joined>> joining_;  // compaction in progress; uses the store of barriers_
+  std::optional<Checkpointer> barriers_;      // declared after the members that its thread uses
+  std::future<Result<JoinedTable>> joining_;  // compaction in progress; uses the store of barriers_
   // catch_up() emits the results of a large window in steps. While input rows are waiting, the next
   // step does not start before this time, so that the job can read those rows.
   std::chrono::steady_clock::time_point next_catch_up_;
   std::chrono::steady_clock::time_point updated_ = std::chrono::steady_clock::now();
   std::chrono::steady_clock::duration update_took_ = {};
   std::chrono::steady_clock::time_point memory_checked_;
-  std::map<std::string, uint64_t> rows_saved_;  // Feed::rows() at the last checkpoint, by table
+  std::map<std::string, uint64_t>
+      rows_saved_;  // SourceFeed::rows() at the last checkpoint, by table
   LoadMeter meter_;
-  Steps steps_;
-  uint64_t turns_ = 0;  // sequence number for Feed::turn()
+  StepMetrics steps_;
+  uint64_t turns_ = 0;  // sequence number for SourceFeed::turn()
   size_t parts_ = 1;
   bool is_resumed_ = false;
-  std::optional<Share> share_;  // set if this is a reader thread's copy of the job
+  std::optional<ReaderShare> share_;  // set if this is a reader thread's copy of the job
 };
 
 }  // namespace quorate::stream

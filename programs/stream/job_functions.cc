@@ -18,7 +18,8 @@ Status JobFunctions::start() {
   return Status::success();
 }
 
-Result<kernel::Outside::Call> JobFunctions::define(const kernel::PythonFunction& function) {
+Result<kernel::ExternalFunctions::Call> JobFunctions::define(
+    const kernel::PythonFunction& function) {
   RETURN_IF_ERROR(PythonProcess::check(function));
   if (processes_.size() == kFunctionsMax) {
     return Status(
@@ -55,8 +56,8 @@ std::map<std::string, uint64_t> JobFunctions::failures() const {
   return failures_->counts;
 }
 
-Result<kernel::Outside::Values> JobFunctions::look_up(const std::string& keyspace,
-                                                      const std::vector<std::string>& keys) {
+Result<kernel::ExternalFunctions::Values> JobFunctions::look_up(
+    const std::string& keyspace, const std::vector<std::string>& keys) {
   if (cluster_ == nullptr) {
     return Status(Code::kPreconditionFailed,
                   "get_key() reads the keys of a cluster: specify its address with --cluster");

@@ -15,7 +15,7 @@
 
 namespace quorate::stream {
 
-class JobFunctions final : public kernel::Outside {
+class JobFunctions final : public kernel::ExternalFunctions {
  public:
   // `python` is the interpreter. If it is empty, Python functions are not allowed. `cluster` may be
   // null.

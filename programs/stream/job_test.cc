@@ -255,7 +255,7 @@ TEST_F(Jobs, the_checkpoint_files_of_a_large_state_are_merged_while_the_job_runs
   int joined = 0;
   Status status;
   for (int attempt = 0; attempt < 100; ++attempt) {
-    const auto job = Job::make({{"job.sql", script}}, Job::Output::kLines);
+    const auto job = Job::make({{"job.sql", script}}, Job::OutputMode::kLines);
     ASSERT_TRUE(job.ok()) << job.status().message();
     auto store = open_checkpoints(path("state"));
     ASSERT_TRUE(store.ok()) << store.status().message();
@@ -296,7 +296,7 @@ TEST_F(Jobs, large_windows_are_complete_whichever_thread_closes_them) {
   }
   int joined = 0;
   const auto run_until_killed = [&](int checkpoints, size_t threads) {
-    const auto job = Job::make({{"job.sql", script}}, Job::Output::kLines);
+    const auto job = Job::make({{"job.sql", script}}, Job::OutputMode::kLines);
     RETURN_IF_ERROR(job);
     auto store = open_checkpoints(path("state"));
     RETURN_IF_ERROR(store);
@@ -401,7 +401,7 @@ class Enough final : public Checkpoints {
 };
 
 TEST_F(Jobs, a_topic_without_messages_does_not_delay_others) {
-  kafka::ToyBrokers brokers;
+  kafka::MockBrokers brokers;
   const std::string options = "WITH (connector = 'kafka', brokers = '" + brokers.address() + "'";
   for (const std::string topic : {"empty", "full", "out"}) {
     brokers.create(topic, 1);
@@ -416,7 +416,7 @@ TEST_F(Jobs, a_topic_without_messages_does_not_delay_others) {
                                  "); CREATE TABLE \"out\" (n BIGINT) " + options +
                                  "); INSERT INTO \"out\" SELECT n FROM \"empty\" UNION ALL "
                                  "SELECT n FROM \"full\";"}},
-                Job::Output::kLines);
+                Job::OutputMode::kLines);
   ASSERT_TRUE(job.ok()) << job.status().message();
   (*job)->keep(std::make_unique<Enough>(5), std::chrono::milliseconds(10));
   status = (*job)->run();
@@ -425,7 +425,7 @@ TEST_F(Jobs, a_topic_without_messages_does_not_delay_others) {
 
 TEST_F(Jobs, each_row_reaches_the_topic_once_whichever_thread_read_it) {
   for (const size_t threads : {1, 2}) {
-    kafka::ToyBrokers brokers;
+    kafka::MockBrokers brokers;
     brokers.create("out", 1);
     const auto out = [&brokers](const std::string& options) {
       return "CREATE TABLE \"out\" (n BIGINT) WITH (connector = 'kafka', brokers = '" +
@@ -464,8 +464,8 @@ class Kept final : public Checkpoints {
 // A fake cluster whose only table ends once a position is released, or after ten seconds.
 class Releasing final : public Cluster {
  public:
-  Result<kernel::Outside::Values> look_up(const std::string&,
-                                          const std::vector<std::string>&) override {
+  Result<kernel::ExternalFunctions::Values> look_up(const std::string&,
+                                                    const std::vector<std::string>&) override {
     return Status(Code::kUnavailable, "there are no keys");
   }
   Result<std::unique_ptr<Sink>> open_sink(kernel::Engine&, const kernel::Table&,
@@ -481,7 +481,7 @@ class Releasing final : public Cluster {
   class Words final : public Source {
    public:
     explicit Words(std::atomic<bool>& released) : released_(released) {}
-    Result<bool> read(const kernel::Visit&) override {
+    Result<bool> read(const kernel::BatchVisitor&) override {
       std::this_thread::sleep_for(std::chrono::milliseconds(1));
       return !released_ && ++reads_ < 10'000;
     }
@@ -505,7 +505,7 @@ TEST_F(Jobs, readers_release_consumed_input_if_there_are_no_checkpoints) {
   Releasing cluster;
   const auto job = Job::make(
       {{"job.sql", "CREATE TABLE words (word VARCHAR) WITH (connector = 'queue'); FROM words;"}},
-      Job::Output::kNowhere, &cluster);
+      Job::OutputMode::kNowhere, &cluster);
   ASSERT_TRUE(job.ok()) << job.status().message();
   (*job)->divide(2);
   const Status status = (*job)->run();
@@ -514,14 +514,14 @@ TEST_F(Jobs, readers_release_consumed_input_if_there_are_no_checkpoints) {
 }
 
 TEST_F(Jobs, a_query_without_a_source_runs_once) {
-  kafka::ToyBrokers brokers;
+  kafka::MockBrokers brokers;
   brokers.create("out", 1);
   const std::string script =
       "CREATE TABLE \"out\" (n BIGINT) WITH (connector = 'kafka', brokers = '" + brokers.address() +
       "'); INSERT INTO \"out\" VALUES (4711);";
   Checkpoint checkpoint;
   for (const bool is_first : {true, false}) {
-    const auto job = Job::make({{"job.sql", script}}, Job::Output::kLines);
+    const auto job = Job::make({{"job.sql", script}}, Job::OutputMode::kLines);
     ASSERT_TRUE(job.ok()) << job.status().message();
     (*job)->keep(std::make_unique<Kept>(checkpoint), std::chrono::milliseconds(10));
     const Status status = (*job)->run();

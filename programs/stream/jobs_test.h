@@ -51,7 +51,7 @@ class Jobs : public testing::Test {
 
   [[nodiscard]] Status run(const std::string& script, bool with_checkpoints = false,
                            size_t threads = 1) {
-    const auto job = Job::make({{"job.sql", script}}, Job::Output::kLines);
+    const auto job = Job::make({{"job.sql", script}}, Job::OutputMode::kLines);
     RETURN_IF_ERROR(job);
     (*job)->divide(threads);
     if (with_checkpoints) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Load: metrics on how busy a job was between two checkpoints.
+// LoadMetrics: metrics on how busy a job was between two checkpoints.
 #pragma once
 
 #include <algorithm>
@@ -29,20 +29,19 @@ struct PartitionLoad {
   uint64_t lag = 0;        // rows that were not read yet
 };
 
-// Losses: counts of input that was dropped.
-struct Losses {
+struct DroppedInput {
   uint64_t late = 0;      // rows that arrived after their window had closed
   uint64_t timeless = 0;  // rows whose event time is NULL
   uint64_t skipped = 0;   // lines that could not be read
 };
 
-struct Load {
+struct LoadMetrics {
   uint64_t lag = 0;      // rows that are available in the sources but not yet read
   uint64_t busy = 0;     // CPU usage in percent, averaged over the job's threads
   uint64_t blocked = 0;  // percent of the time that the job waited for sinks and checkpoints
   std::chrono::milliseconds checkpoint_time = {};  // duration of the previous checkpoint
-  // `steps` and `partitions` are collected at most once a second. They are empty in any Load that
-  // is measured in between.
+  // `steps` and `partitions` are collected at most once a second. They are empty in any LoadMetrics
+  // that is measured in between.
   std::vector<StepLoad> steps = {};
   std::vector<PartitionLoad> partitions = {};  // the partitions with the lowest watermarks
 };
@@ -58,12 +57,12 @@ class LoadMeter {
   void add_blocked(Clock::duration time) { blocked_ += time; }
 
   // Returns the load since the last call. `threads` is the number of threads that share the work.
-  [[nodiscard]] Load measure(size_t threads) {
+  [[nodiscard]] LoadMetrics measure(size_t threads) {
     const Clock::time_point now = Clock::now();
     const std::clock_t processor = std::clock();
     const double passed = std::max(std::chrono::duration<double>(now - since_).count(), 1e-6);
     const double worked = static_cast<double>(processor - processor_) / CLOCKS_PER_SEC;
-    const Load load = {
+    const LoadMetrics load = {
         .busy = percent(worked / passed / static_cast<double>(threads)),
         .blocked = percent(std::chrono::duration<double>(blocked_).count() / passed)};
     since_ = now;

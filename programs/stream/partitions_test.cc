@@ -52,7 +52,8 @@ TEST(Partitions, snapshots_of_random_edits_give_the_same_records_in_the_same_ord
     if (random() % 10 > 0) {
       continue;
     }
-    const auto scope = random() % 20 == 0 ? kernel::Scope::kAll : kernel::Scope::kChanges;
+    const auto scope =
+        random() % 20 == 0 ? kernel::SnapshotScope::kAll : kernel::SnapshotScope::kChanges;
     pieces.push_back(*partitions.snapshot(scope)());
     Partitions copy;
     ASSERT_TRUE(copy.import({pieces.begin(), pieces.end()}).ok());
@@ -65,11 +66,11 @@ TEST(Partitions, snapshots_of_random_edits_give_the_same_records_in_the_same_ord
 TEST(Partitions, a_lazy_removal_is_checked_and_is_in_each_snapshot) {
   Partitions partitions;
   partitions.append(1, as_records({"a", "b", "a"}), 0);
-  const std::string first = *partitions.snapshot(kernel::Scope::kAll)();
+  const std::string first = *partitions.snapshot(kernel::SnapshotScope::kAll)();
   EXPECT_TRUE(partitions.remove_lazily(1, as_records({"a"}), 0));
   partitions.append(1, as_records({"c"}), 0);
   EXPECT_TRUE(partitions.remove_lazily(1, as_records({"c"}), 0));
-  for (const auto scope : {kernel::Scope::kChanges, kernel::Scope::kAll}) {
+  for (const auto scope : {kernel::SnapshotScope::kChanges, kernel::SnapshotScope::kAll}) {
     const std::string piece = *partitions.snapshot(scope)();
     Partitions copy;
     ASSERT_TRUE(copy.import({first, piece}).ok());
@@ -83,7 +84,7 @@ TEST(Partitions, a_lazy_removal_is_checked_and_is_in_each_snapshot) {
 TEST(Partitions, a_damaged_snapshot_is_refused) {
   Partitions partitions;
   partitions.append(1, as_records({"one", "two"}), 0);
-  const std::string piece = *partitions.snapshot(kernel::Scope::kAll)();
+  const std::string piece = *partitions.snapshot(kernel::SnapshotScope::kAll)();
   for (size_t size = 2; size < piece.size(); ++size) {
     EXPECT_FALSE(Partitions().import({std::string_view(piece).substr(0, size)}).ok()) << size;
   }

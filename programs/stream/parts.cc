@@ -3,23 +3,23 @@
 
 namespace quorate::stream {
 
-Result<std::unique_ptr<Parts>> Parts::start(size_t count, const Make& make) {
-  auto parts = std::make_unique<Parts>();
+Result<std::unique_ptr<ReaderPool>> ReaderPool::start(size_t count, const Make& make) {
+  auto parts = std::make_unique<ReaderPool>();
   std::vector<std::future<Status>> made;
   for (size_t index = 0; index < count; ++index) {
-    Runner& runner = *parts->runners_.emplace_back(std::make_unique<Runner>());
+    ReaderThread& runner = *parts->runners_.emplace_back(std::make_unique<ReaderThread>());
     std::promise<Status> promise;
     made.push_back(promise.get_future());
-    runner.thread = std::thread(
-        [&runner, &make, share = Share{index, count}, promise = std::move(promise)]() mutable {
-          const auto part = make(share);
-          promise.set_value(part.status());
-          if (part.ok()) {
-            run(runner, **part);
-          }
-        });
+    runner.thread = std::thread([&runner, &make, share = ReaderShare{index, count},
+                                 promise = std::move(promise)]() mutable {
+      const auto part = make(share);
+      promise.set_value(part.status());
+      if (part.ok()) {
+        run(runner, **part);
+      }
+    });
   }
-  // Wait until every thread has created its Part, even if one has failed. The threads hold a
+  // Wait until every thread has created its ReaderTask, even if one has failed. The threads hold a
   // reference to `make`, which is only valid during this call.
   Status status;
   for (std::future<Status>& one : made) {
@@ -32,7 +32,7 @@ Result<std::unique_ptr<Parts>> Parts::start(size_t count, const Make& make) {
   return parts;
 }
 
-Parts::~Parts() {
+ReaderPool::~ReaderPool() {
   for (const auto& runner : runners_) {
     const std::lock_guard lock(runner->mutex);
     runner->is_stopping = true;
@@ -43,7 +43,7 @@ Parts::~Parts() {
   }
 }
 
-Result<std::vector<PartialResult>> Parts::collect(const Order& order) {
+Result<std::vector<PartialResult>> ReaderPool::collect(const CollectRequest& order) {
   std::vector<std::future<Result<PartialResult>>> answers;
   for (const auto& runner : runners_) {
     const std::lock_guard lock(runner->mutex);
@@ -66,11 +66,11 @@ Result<std::vector<PartialResult>> Parts::collect(const Order& order) {
   return partials;
 }
 
-void Parts::run(Runner& runner, Part& part) {
+void ReaderPool::run(ReaderThread& runner, ReaderTask& part) {
   Status failure;
   bool has_work = true;
   while (true) {
-    const Order* order = nullptr;
+    const CollectRequest* order = nullptr;
     // Move the promise out of `runner` before fulfilling it. As soon as it is fulfilled, the next
     // collect() may overwrite runner.answer, possibly while set_value() is still running.
     std::promise<Result<PartialResult>> answer;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Parts: parallel readers. Each part is a copy of the job that reads a share of the sources on its
-// own thread.
+// ReaderPool: parallel readers. Each part is a copy of the job that reads a share of the sources on
+// its own thread.
 //
 //   part 1: a share of each source -> operators --.  state and rows, some dozens of
 //   part 2: a share of each source -> operators --+- times per second -> the job -> windows, sinks
@@ -33,8 +33,8 @@
 
 namespace quorate::stream {
 
-// Order: the instructions that the job passes to its reader threads when it collects their state.
-struct Order {
+// The instructions that the job passes to its reader threads when it collects their state.
+struct CollectRequest {
   std::map<std::string, kernel::Time> times;  // by table: the new watermark
   // For each table, source positions before which the input is no longer needed. The reader passes
   // them to Source::release().
@@ -56,42 +56,42 @@ struct PartialResult {
   // For each query, the state of its operators and the rows that its sink has buffered.
   std::vector<std::pair<std::string, std::string>> queries;
   // The rows processed and the time spent in each step of the job (see steps.h).
-  std::vector<Work> work;
+  std::vector<OperatorStats> work;
 };
 
-class Part {
+class ReaderTask {
  public:
-  virtual ~Part() = default;
+  virtual ~ReaderTask() = default;
   // Reads one batch. Returns false if there is nothing to do until the next collect().
   [[nodiscard]] virtual Result<bool> work() = 0;
-  [[nodiscard]] virtual Result<PartialResult> collect(const Order& order) = 0;
+  [[nodiscard]] virtual Result<PartialResult> collect(const CollectRequest& order) = 0;
 };
 
-class Parts {
+class ReaderPool {
  public:
-  // Creates the Part of one reader thread, and is called on that thread.
-  using Make = std::function<Result<std::unique_ptr<Part>>(const Share& share)>;
+  // Creates the ReaderTask of one reader thread, and is called on that thread.
+  using Make = std::function<Result<std::unique_ptr<ReaderTask>>(const ReaderShare& share)>;
 
   // Starts `count` threads, and waits until each has created its part.
-  [[nodiscard]] static Result<std::unique_ptr<Parts>> start(size_t count, const Make& make);
-  ~Parts();
+  [[nodiscard]] static Result<std::unique_ptr<ReaderPool>> start(size_t count, const Make& make);
+  ~ReaderPool();
 
   // Collects the state of all reader threads. If any of them has failed, returns its error.
-  [[nodiscard]] Result<std::vector<PartialResult>> collect(const Order& order);
+  [[nodiscard]] Result<std::vector<PartialResult>> collect(const CollectRequest& order);
 
  private:
-  struct Runner {
+  struct ReaderThread {
     std::mutex mutex;
     std::condition_variable wake;
-    const Order* order = nullptr;  // the pending request from collect(), if any
+    const CollectRequest* order = nullptr;  // the pending request from collect(), if any
     std::promise<Result<PartialResult>> answer;
     bool is_stopping = false;
     std::thread thread;
   };
 
-  static void run(Runner& runner, Part& part);
+  static void run(ReaderThread& runner, ReaderTask& part);
 
-  std::vector<std::unique_ptr<Runner>> runners_;
+  std::vector<std::unique_ptr<ReaderThread>> runners_;
 };
 
 }  // namespace quorate::stream

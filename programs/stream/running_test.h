@@ -30,10 +30,10 @@ inline std::string bid(int auction, int price, int second) {
 }
 
 // One instance of a running query. Instances of the same query can exchange their state.
-class Running {
+class QueryInstance {
  public:
   // If `is_live`, the query does not wait for the end of its input, so it may update its rows.
-  explicit Running(std::string_view query, bool is_live = false) {
+  explicit QueryInstance(std::string_view query, bool is_live = false) {
     auto engine = kernel::Engine::open();
     EXPECT_TRUE(engine.ok());
     engine_ = std::move(*engine);
@@ -54,7 +54,7 @@ class Running {
                                }});
     EXPECT_TRUE(sink.ok()) << sink.status().message();
     sink_ = std::move(*sink);
-    graph_ = std::make_unique<Graph>(statements_[1].plan, *sink_);
+    graph_ = std::make_unique<OperatorGraph>(statements_[1].plan, *sink_);
   }
 
   void push(const std::vector<std::string>& lines) {
@@ -83,7 +83,7 @@ class Running {
     advance(kernel::kEndOfTime);
     return output();
   }
-  Graph& graph() { return *graph_; }
+  OperatorGraph& graph() { return *graph_; }
   [[nodiscard]] const std::vector<kernel::Node>& nodes() const { return statements_[1].plan.nodes; }
   [[nodiscard]] bool has(kernel::Node::Kind kind) const {
     const auto& nodes = this->nodes();
@@ -96,7 +96,7 @@ class Running {
   std::vector<kernel::Statement> statements_;
   std::unique_ptr<Decoder> decoder_;
   std::unique_ptr<Sink> sink_;
-  std::unique_ptr<Graph> graph_;
+  std::unique_ptr<OperatorGraph> graph_;
   std::string text_;
 };
 

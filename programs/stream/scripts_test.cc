@@ -138,14 +138,14 @@ TEST(Scripts, a_query_that_reads_the_clock_is_marked_as_not_repeatable) {
 }
 
 TEST(Scripts, the_clock_is_read_when_rows_are_processed) {
-  Running query(
+  QueryInstance query(
       "SELECT age(date_time - INTERVAL 30 YEAR) > INTERVAL 1 YEAR AS old, "
       "list_transform([price], lambda x: year(now()) > 2000 + x) AS past, "
       "age('infinity'::TIMESTAMP) AS never FROM bid");
   query.push({bid(1, 5, 0)});
   EXPECT_EQ(query.finish(), std::vector<std::string>{R"({"old":true,"past":[true],"never":null})"});
   for (const std::string clock : {"now()", "localtimestamp"}) {
-    Running times("SELECT epoch_us(" + clock + ") AS time FROM bid");
+    QueryInstance times("SELECT epoch_us(" + clock + ") AS time FROM bid");
     times.push({bid(1, 5, 0)});
     const auto first = times.output();
     times.push({bid(1, 5, 0)});

@@ -24,22 +24,22 @@ constexpr size_t kRewrittenBytesMax = 8 << 20;
 
 }  // namespace
 
-kernel::Scope StateLog::next() const {
+kernel::SnapshotScope StateLog::next() const {
   // If files_ is empty, there is no earlier file that an incremental checkpoint could refer to. It
   // would have to repeat the last checkpoint and add the changes, so a full checkpoint is smaller.
   const bool is_repeated = files_.empty();
   const bool is_cheap = is_long() && whole_bytes_ <= kRewrittenBytesMax;
   if (is_repeated || is_cheap || files_.size() >= kFilesMax) {
-    return kernel::Scope::kAll;
+    return kernel::SnapshotScope::kAll;
   }
-  return kernel::Scope::kChanges;
+  return kernel::SnapshotScope::kChanges;
 }
 
-std::string StateLog::add(kernel::Scope scope, std::string state, CheckpointName& name) {
-  if (scope == kernel::Scope::kAll) {
+std::string StateLog::add(kernel::SnapshotScope scope, std::string state, CheckpointName& name) {
+  if (scope == kernel::SnapshotScope::kAll) {
     *this = StateLog();
   }
-  (scope == kernel::Scope::kAll ? whole_bytes_ : changed_bytes_) += state.size();
+  (scope == kernel::SnapshotScope::kAll ? whole_bytes_ : changed_bytes_) += state.size();
   states_bytes_ += state.size();
   states_.push_back(std::move(state));
   name.first = files_.empty() ? 0 : files_.front().name.number;

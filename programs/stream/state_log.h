@@ -31,11 +31,12 @@ namespace quorate::stream {
 class StateLog {
  public:
   // Returns whether the next checkpoint must be full or incremental.
-  [[nodiscard]] kernel::Scope next() const;
+  [[nodiscard]] kernel::SnapshotScope next() const;
   // Records the full or incremental state of a new checkpoint, and returns the bytes to store in
   // that checkpoint. Sets `name.first` to the oldest file that the checkpoint depends on. Sets
   // `name.is_part` to true if later checkpoints will depend on this checkpoint's file.
-  [[nodiscard]] std::string add(kernel::Scope scope, std::string state, CheckpointName& name);
+  [[nodiscard]] std::string add(kernel::SnapshotScope scope, std::string state,
+                                CheckpointName& name);
 
   // Returns true if compaction is worthwhile: the incremental changes saved since the last full
   // state add up to at least the size of that state.

@@ -9,7 +9,7 @@
 namespace quorate::stream {
 namespace {
 
-using kernel::Scope;
+using kernel::SnapshotScope;
 
 constexpr size_t kLarge = 1 << 20;
 
@@ -18,11 +18,11 @@ class Log {
  public:
   // Takes a checkpoint with `changed` bytes of changes. Returns the number of bytes written.
   size_t save(size_t changed) {
-    const Scope scope = log_.next();
-    if (scope == Scope::kAll) {
+    const SnapshotScope scope = log_.next();
+    if (scope == SnapshotScope::kAll) {
       state_.clear();
     }
-    state_.emplace_back(scope == Scope::kAll ? whole_ : changed,
+    state_.emplace_back(scope == SnapshotScope::kAll ? whole_ : changed,
                         static_cast<char>('a' + number_ % 26));
     name_ = {.attempt = 7, .number = ++number_};
     bytes_ = log_.add(scope, state_.back(), name_);

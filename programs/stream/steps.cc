@@ -27,7 +27,7 @@ std::string name_of(const kernel::Node& node) {
 
 // Returns the display name of the Python function that `node` calls. Returns "" if `node` calls
 // none of the functions in `names`.
-std::string given_name(const kernel::Node& node, const Steps::Names& names) {
+std::string given_name(const kernel::Node& node, const StepMetrics::Names& names) {
   const bool may_call =
       node.kind == kernel::Node::Kind::kMap || node.kind == kernel::Node::Kind::kLookup;
   for (const auto& [function, name] : names) {
@@ -40,12 +40,12 @@ std::string given_name(const kernel::Node& node, const Steps::Names& names) {
 
 }  // namespace
 
-size_t Steps::add_step(std::string name, std::vector<size_t> inputs) {
+size_t StepMetrics::add_step(std::string name, std::vector<size_t> inputs) {
   steps_.push_back({std::move(name), std::move(inputs)});
   return steps_.size() - 1;
 }
 
-void Steps::add(const kernel::Plan& plan, const std::string& target, const Names& names) {
+void StepMetrics::add(const kernel::Plan& plan, const std::string& target, const Names& names) {
   Query query;
   for (const kernel::Node& node : plan.nodes) {
     std::vector<size_t> inputs;
@@ -90,18 +90,18 @@ void Steps::add(const kernel::Plan& plan, const std::string& target, const Names
   queries_.push_back(std::move(query));
 }
 
-void Steps::add_reading(const std::string& table, std::chrono::nanoseconds time,
-                        std::vector<Work>& work) const {
+void StepMetrics::add_reading(const std::string& table, std::chrono::nanoseconds time,
+                              std::vector<OperatorStats>& work) const {
   if (const auto source = sources_.find(table); source != sources_.end()) {
     work[source->second].time += time;
   }
 }
 
-void Steps::add_query(size_t query, const std::vector<Work>& nodes, const Work& sink,
-                      std::vector<Work>& work) const {
+void StepMetrics::add_query(size_t query, const std::vector<OperatorStats>& nodes,
+                            const OperatorStats& sink, std::vector<OperatorStats>& work) const {
   const auto& [steps, is_first, result] = queries_[query];
   for (size_t node = 0; node < nodes.size(); ++node) {
-    Work& step = work[steps[node]];
+    OperatorStats& step = work[steps[node]];
     step.time += nodes[node].time;
     step.keys.add(nodes[node].keys);
     // A step's row count is that of its first operator. Queries that read the same table share that
@@ -114,7 +114,7 @@ void Steps::add_query(size_t query, const std::vector<Work>& nodes, const Work& 
   work[result].rows += sink.rows;
 }
 
-void Steps::note(size_t thread, const std::vector<Work>& work) {
+void StepMetrics::note(size_t thread, const std::vector<OperatorStats>& work) {
   threads_.resize(std::max(threads_.size(), thread + 1), begin_work());
   for (size_t step = 0; step < work.size(); ++step) {
     threads_[thread][step].rows += work[step].rows;
@@ -123,7 +123,7 @@ void Steps::note(size_t thread, const std::vector<Work>& work) {
   }
 }
 
-std::vector<StepLoad> Steps::take_load(Clock::time_point now) {
+std::vector<StepLoad> StepMetrics::take_load(Clock::time_point now) {
   const auto passed = now - since_;
   if (passed < kLoadInterval) {
     return {};
@@ -135,14 +135,14 @@ std::vector<StepLoad> Steps::take_load(Clock::time_point now) {
     load.name = steps_[step].name;
     load.inputs = steps_[step].inputs;
     uint64_t rows = 0;
-    Keys keys;
-    for (const std::vector<Work>& thread : threads_) {
+    KeyStats keys;
+    for (const std::vector<OperatorStats>& thread : threads_) {
       rows += thread[step].rows;
       keys.add(thread[step].keys);
       load.busy.push_back(percent(std::chrono::duration<double>(thread[step].time) / passed));
     }
     load.rows_per_second = static_cast<uint64_t>(static_cast<double>(rows) / seconds);
-    Keys::Hot hot = keys.hottest();
+    KeyStats::HotKey hot = keys.hottest();
     load.hot_key = std::move(hot.key);
     load.hot_share = hot.share;
   }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Steps: the user's view of a job, and the load of each part of it. A step is a table that the job
-// reads or writes, or an operator that users recognize from the query. Other operators count as
-// part of the preceding step.
+// StepMetrics: the user's view of a job, and the load of each part of it. A step is a table that
+// the job reads or writes, or an operator that users recognize from the query. Other operators
+// count as part of the preceding step.
 //
 //   bid --> where (price > 100) --> group by auction, window_end --> hot
 //
@@ -22,11 +22,11 @@
 
 namespace quorate::stream {
 
-class Steps {
+class StepMetrics {
  public:
   using Clock = std::chrono::steady_clock;
 
-  explicit Steps(Clock::time_point begin = Clock::now()) : since_(begin) {}
+  explicit StepMetrics(Clock::time_point begin = Clock::now()) : since_(begin) {}
 
   // Adds a query that writes to the table `target`. Each reader thread has a copy of the job, and
   // all copies must add their queries in the same order. `names` maps a Python function to the
@@ -34,17 +34,19 @@ class Steps {
   using Names = std::map<std::string, std::string>;
   void add(const kernel::Plan& plan, const std::string& target, const Names& names = {});
 
-  // ---- Each thread sums up its rows and time in a vector with one Work per step.
+  // ---- Each thread sums up its rows and time in a vector with one OperatorStats per step.
 
-  [[nodiscard]] std::vector<Work> begin_work() const { return std::vector<Work>(steps_.size()); }
+  [[nodiscard]] std::vector<OperatorStats> begin_work() const {
+    return std::vector<OperatorStats>(steps_.size());
+  }
   void add_reading(const std::string& table, std::chrono::nanoseconds time,
-                   std::vector<Work>& work) const;
-  void add_query(size_t query, const std::vector<Work>& nodes, const Work& sink,
-                 std::vector<Work>& work) const;
+                   std::vector<OperatorStats>& work) const;
+  void add_query(size_t query, const std::vector<OperatorStats>& nodes, const OperatorStats& sink,
+                 std::vector<OperatorStats>& work) const;
 
   // ---- The main job combines the work of all threads into a load report.
 
-  void note(size_t thread, const std::vector<Work>& work);
+  void note(size_t thread, const std::vector<OperatorStats>& work);
   // Returns the load of each step since the previous report. Returns an empty list if the previous
   // report is less than a second old.
   [[nodiscard]] std::vector<StepLoad> take_load(Clock::time_point now);
@@ -70,7 +72,7 @@ class Steps {
   std::map<std::string, size_t> sources_;
   std::map<std::string, size_t> results_;
   std::set<std::string> views_;
-  std::vector<std::vector<Work>> threads_;
+  std::vector<std::vector<OperatorStats>> threads_;
   Clock::time_point since_;
 };
 

@@ -33,8 +33,8 @@ class StepsTest : public testing::Test {
   }
 
   // Returns the work of one thread, which reads and copies bids and groups some of them.
-  [[nodiscard]] std::vector<Work> work() const {
-    std::vector<Work> work = steps_.begin_work();
+  [[nodiscard]] std::vector<OperatorStats> work() const {
+    std::vector<OperatorStats> work = steps_.begin_work();
     steps_.add_reading("bid", 100ms, work);
     steps_.add_query(0, {{80, 10ms}, {80, 10ms}, {80, 20ms}, {40, 5ms}, {40, 300ms}}, {4, 1ms},
                      work);
@@ -42,8 +42,8 @@ class StepsTest : public testing::Test {
     return work;
   }
 
-  static constexpr Steps::Clock::time_point kBegin = {};
-  Steps steps_{kBegin};
+  static constexpr StepMetrics::Clock::time_point kBegin = {};
+  StepMetrics steps_{kBegin};
 };
 
 TEST_F(StepsTest, internal_operators_are_attributed_to_the_preceding_step) {
@@ -74,13 +74,13 @@ TEST_F(StepsTest, rows_and_time_are_shown_by_step_and_thread) {
 }
 
 TEST_F(StepsTest, the_hottest_key_across_all_threads_is_shown) {
-  Keys first;
+  KeyStats first;
   first.add("a", 30);
   first.add("b", 20);
-  Keys second;
+  KeyStats second;
   second.add("b", 50);
   for (size_t thread = 0; thread < 2; ++thread) {
-    std::vector<Work> work = steps_.begin_work();
+    std::vector<OperatorStats> work = steps_.begin_work();
     steps_.add_query(0, {{}, {}, {}, {}, {.keys = thread == 0 ? first : second}}, {}, work);
     steps_.note(thread, work);
   }
@@ -103,9 +103,9 @@ TEST(steps, a_long_condition_is_cut_between_characters) {
   }
   kernel::Plan plan;
   plan.nodes = {node(Kind::kSource, {}, "t"), node(Kind::kMap, {0}, text + "!")};
-  Steps steps{Steps::Clock::time_point()};
+  StepMetrics steps{StepMetrics::Clock::time_point()};
   steps.add(plan, "");
-  const std::vector<StepLoad> loads = steps.take_load(Steps::Clock::time_point() + 1s);
+  const std::vector<StepLoad> loads = steps.take_load(StepMetrics::Clock::time_point() + 1s);
   EXPECT_EQ(loads[1].name, text.substr(0, 199));
   EXPECT_EQ(loads[2].name, "output");
 }

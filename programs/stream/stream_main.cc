@@ -134,7 +134,7 @@ int bench(Job& job) {
   const auto millis = [](std::chrono::nanoseconds time) {
     return static_cast<double>(time.count()) / 1e6;
   };
-  const quorate::stream::Making making = job.making();
+  const quorate::stream::GeneratorStats making = job.making();
   if (const double made = millis(making.processor_time) / 1e3; made > 0) {
     std::cout << "generators took " << made << " s of it; without them "
               << static_cast<uint64_t>(rows / std::max(cpu - made, 1e-3))
@@ -273,16 +273,16 @@ int start(const Command& command, const Options& options) {
     client = std::move(*connected);
     tables = std::make_unique<quorate::stream::ClusterTables>(*client, options.worker);
   }
-  const quorate::stream::Allowance allowance{
+  const quorate::stream::ResourceLimits allowance{
       .python = options.worker.python.empty() ? "python3" : options.worker.python,
       .memory_bytes = options.worker.memory_bytes};
-  Job::Output output = Job::Output::kLines;
+  Job::OutputMode output = Job::OutputMode::kLines;
   if (command.name == "bench") {
-    output = Job::Output::kNowhere;
+    output = Job::OutputMode::kNowhere;
   } else if (command.name == "validate") {
-    output = Job::Output::kValidated;
+    output = Job::OutputMode::kValidated;
   } else if (terminal) {
-    output = Job::Output::kTable;
+    output = Job::OutputMode::kTable;
   }
   const auto job = Job::make(scripts, output, tables.get(), nullptr, allowance);
   if (!job.ok()) {
@@ -330,7 +330,7 @@ int check_scripts(const std::vector<std::string>& words, bool is_for_flink) {
     return kUsage;
   }
   (*engine)->only_check();
-  const auto job = Job::make(scripts, Job::Output::kRefused, nullptr, std::move(*engine));
+  const auto job = Job::make(scripts, Job::OutputMode::kRefused, nullptr, std::move(*engine));
   if (!job.ok()) {
     return fail(job.status());
   }

@@ -11,7 +11,7 @@ namespace quorate::stream {
 namespace {
 
 TEST(Windows, a_window_closes_when_time_passes_its_end) {
-  Running query(
+  QueryInstance query(
       "SELECT auction, count(*) AS n FROM tumble(bid, date_time, INTERVAL 10 SECOND) "
       "GROUP BY auction, window_end");
   query.push({bid(1, 5, 0), bid(1, 5, 9), bid(2, 5, 9), bid(1, 5, 10)});
@@ -26,7 +26,7 @@ TEST(Windows, a_window_closes_when_time_passes_its_end) {
 }
 
 TEST(Windows, a_late_row_counts_in_the_sliding_windows_that_are_open) {
-  Running query(
+  QueryInstance query(
       "SELECT strftime(window_start, '%S') AS begin, count(*) AS n "
       "FROM hop(bid, date_time, INTERVAL 5 SECOND, INTERVAL 10 SECOND) GROUP BY window_start");
   query.push({bid(1, 5, 1), bid(1, 5, 6)});
@@ -40,7 +40,7 @@ TEST(Windows, a_late_row_counts_in_the_sliding_windows_that_are_open) {
 
 // The panes of the next window change after an earlier window has merged them.
 TEST(Windows, a_late_row_counts_in_each_window_that_is_open) {
-  Running query(
+  QueryInstance query(
       "SELECT strftime(window_end, '%S') AS ended, list(price) AS prices "
       "FROM hop(bid, date_time, INTERVAL 2 SECOND, INTERVAL 8 SECOND) GROUP BY window_end");
   query.push({bid(1, 10, 3), bid(1, 20, 7), bid(1, 30, 9)});
@@ -88,7 +88,7 @@ std::vector<std::string> lines_of_seven(const std::vector<std::string>& lines, s
 }
 
 TEST(Windows, a_window_with_many_groups_closes_between_two_batches) {
-  Running query(kListPrices);
+  QueryInstance query(kListPrices);
   query.push(many_bids(1, 3));
   query.push(many_bids(2, 7));
   query.advance(second(8));
@@ -104,12 +104,12 @@ TEST(Windows, a_window_with_many_groups_closes_between_two_batches) {
 }
 
 TEST(Windows, a_large_tumbling_window_closes_between_two_batches) {
-  Running query(
+  QueryInstance query(
       "SELECT auction, strftime(window_end, '%S') AS ended, list(price) AS prices, "
       "count(DISTINCT price) AS kinds "
       "FROM tumble(bid, date_time, INTERVAL 10 SECOND) GROUP BY auction, window_end");
   query.push(many_bids(1, 3));
-  const auto saved = query.graph().save(Scope::kChanges);  // moves some of the groups
+  const auto saved = query.graph().save(SnapshotScope::kChanges);  // moves some of the groups
   ASSERT_TRUE(saved.ok());
   query.push(many_bids(2, 7));
   query.push({bid(7, 3, 11)});
@@ -131,23 +131,23 @@ TEST(Windows, a_window_that_another_thread_merges_is_in_one_checkpoint) {
       "SELECT auction, strftime(window_end, '%S') AS ended, list(price) AS prices, "
       "count(DISTINCT price) AS kinds "
       "FROM tumble(bid, date_time, INTERVAL 10 SECOND) GROUP BY auction, window_end";
-  Running query(count);
+  QueryInstance query(count);
   query.push(many_bids(1, 3));
-  const auto first = query.graph().save(Scope::kAll);
+  const auto first = query.graph().save(SnapshotScope::kAll);
   query.advance(second(10));
   ASSERT_TRUE(query.graph().delays_barrier());
-  const auto changes = query.graph().save(Scope::kChanges);
+  const auto changes = query.graph().save(SnapshotScope::kChanges);
   ASSERT_TRUE(first.ok() && changes.ok());
   EXPECT_FALSE(query.graph().is_behind());
   EXPECT_EQ(lines_of_seven(query.output(), 1), std::vector<std::string>{prices("20", "1", 1)});
-  Running other(count);
+  QueryInstance other(count);
   ASSERT_TRUE(other.graph().restore({*first, *changes}).ok());
   EXPECT_EQ(other.finish(), std::vector<std::string>());
 }
 
 // The row is too late for the closing window, but the following windows must include it.
 TEST(Windows, a_row_is_late_for_a_window_that_is_closing) {
-  Running query(kListPrices);
+  QueryInstance query(kListPrices);
   query.push(many_bids(1, 3));
   query.push(many_bids(2, 7));
   query.advance(second(8));
@@ -167,7 +167,7 @@ TEST(Windows, a_row_is_late_for_a_window_that_is_closing) {
 
 // With a backlog, each window is still closing when the next one becomes due.
 TEST(Windows, a_query_downstream_of_a_window_does_not_wait_for_the_next_window) {
-  Running query(
+  QueryInstance query(
       "SELECT strftime(window_end, '%S') AS ended, auction FROM (SELECT auction, window_end, "
       "count(*) FROM hop(bid, date_time, INTERVAL 2 SECOND, INTERVAL 8 SECOND) GROUP BY ALL) "
       "QUALIFY row_number() OVER (PARTITION BY window_end ORDER BY auction) = 1");
@@ -184,7 +184,7 @@ TEST(Windows, a_query_downstream_of_a_window_does_not_wait_for_the_next_window) 
 
 // Merging so few groups in steps would cost more than merging them at once.
 TEST(Windows, a_window_of_many_small_panes_closes_at_once) {
-  Running query(
+  QueryInstance query(
       "SELECT auction, count(*) AS n FROM hop(bid, date_time, INTERVAL 1 SECOND, "
       "INTERVAL 45 SECOND) GROUP BY auction, window_end");
   for (int pane = 0; pane < 45; ++pane) {
@@ -210,7 +210,7 @@ TEST(Windows, a_window_emits_only_its_maximum_counts_if_a_join_drops_the_others)
            condition;
   };
   const auto run = [](const std::string& text, bool is_greatest) {
-    Running query(text);
+    QueryInstance query(text);
     const auto& nodes = query.nodes();
     EXPECT_EQ(std::any_of(nodes.begin(), nodes.end(),
                           [](const kernel::Node& node) { return node.greatest.has_value(); }),
@@ -235,7 +235,7 @@ TEST(Windows, a_window_emits_only_its_maximum_counts_if_a_join_drops_the_others)
 }
 
 TEST(Sessions, a_session_ends_when_its_gap_is_over) {
-  Running query(
+  QueryInstance query(
       "SELECT auction, count(*) AS n, strftime(window_end, '%S') AS ended "
       "FROM session(bid, date_time, INTERVAL 5 SECOND, auction) GROUP BY auction, window_end");
   query.push({bid(1, 5, 4), bid(1, 5, 0), bid(2, 5, 0), bid(1, 5, 9), bid(1, 5, 15)});
@@ -249,7 +249,7 @@ TEST(Sessions, a_session_ends_when_its_gap_is_over) {
 }
 
 TEST(Sessions, a_row_that_comes_exactly_one_gap_later_belongs_to_the_session) {
-  Running query(
+  QueryInstance query(
       "SELECT auction, count(*) AS n FROM session(bid, date_time, INTERVAL 5 SECOND, auction) "
       "GROUP BY auction, window_end");
   query.push({bid(1, 5, 0)});
@@ -279,14 +279,14 @@ TEST(State, a_query_resumes_from_any_checkpoint_barrier) {
     lines[static_cast<size_t>(i / 100)].push_back(bid(i * 7 % 97, i * 7919 % 1009, i / 50));
   }
   for (const char* text : kQueries) {
-    Running whole(text);
+    QueryInstance whole(text);
     std::vector<std::string> before;  // the output up to the current barrier
     std::vector<std::string> saved;   // the state saved at each barrier
     std::vector<std::vector<std::string>> given;
     for (int i = 0; i < kBarriers; ++i) {
       whole.push(lines[static_cast<size_t>(i)]);
       whole.advance(second(2 * i + 1));
-      auto state = whole.graph().save(i == 0 ? Scope::kAll : Scope::kChanges);
+      auto state = whole.graph().save(i == 0 ? SnapshotScope::kAll : SnapshotScope::kChanges);
       ASSERT_TRUE(state.ok()) << text;
       saved.push_back(std::move(*state));
       const auto rows = whole.output();
@@ -298,7 +298,7 @@ TEST(State, a_query_resumes_from_any_checkpoint_barrier) {
     std::sort(expected.begin(), expected.end());
     EXPECT_GT(expected.size(), 10u) << text;
     for (size_t barrier = 0; barrier < kBarriers; ++barrier) {
-      Running other(text);
+      QueryInstance other(text);
       ASSERT_TRUE(other.graph().restore({saved.begin(), saved.begin() + barrier + 1}).ok()) << text;
       for (size_t i = barrier + 1; i < kBarriers; ++i) {
         other.push(lines[i]);
@@ -313,16 +313,16 @@ TEST(State, a_query_resumes_from_any_checkpoint_barrier) {
 }
 
 TEST(State, a_window_that_was_closing_closes_after_a_restart) {
-  Running query(kListPrices);
+  QueryInstance query(kListPrices);
   query.push(many_bids(1, 3));
-  const auto first = query.graph().save(Scope::kAll);
+  const auto first = query.graph().save(SnapshotScope::kAll);
   query.push(many_bids(2, 7));
   query.advance(second(8));
   ASSERT_TRUE(query.graph().is_behind());
   ASSERT_TRUE(query.graph().catch_up().ok());
-  const auto changes = query.graph().save(Scope::kChanges);
+  const auto changes = query.graph().save(SnapshotScope::kChanges);
   ASSERT_TRUE(first.ok() && changes.ok());
-  Running other(kListPrices);
+  QueryInstance other(kListPrices);
   ASSERT_TRUE(other.graph().restore({*first, *changes}).ok());
   other.push({bid(7, 3, 5)});
   EXPECT_EQ(lines_of_seven(other.output(), 1), std::vector<std::string>{prices("18", "1,2", 2)});
@@ -334,19 +334,19 @@ TEST(State, a_window_that_was_closing_closes_after_a_restart) {
 }
 
 TEST(State, groups_that_are_updated_after_each_checkpoint_do_not_accumulate) {
-  const Running query("SELECT auction, count(*) FROM bid GROUP BY auction");
+  const QueryInstance query("SELECT auction, count(*) FROM bid GROUP BY auction");
   const auto node = std::find_if(
       query.nodes().begin(), query.nodes().end(),
       [](const kernel::Node& one) { return one.kind == kernel::Node::Kind::kAggregate; });
   ASSERT_NE(node, query.nodes().end());
-  kernel::Groups pane(node->aggregation, 0, true);
+  kernel::GroupStates pane(node->aggregation, 0, true);
   kernel::NumberRows numbers;
   for (int barrier = 0; barrier < 8; ++barrier) {
     for (int first = 0; first < kManyGroups; first += 2000) {
       kernel::Batch batch = numbers.batch(first, 2000);
       ASSERT_TRUE(pane.push(batch).ok());
     }
-    ASSERT_TRUE(pane.snapshot(Scope::kChanges)().ok());
+    ASSERT_TRUE(pane.snapshot(SnapshotScope::kChanges)().ok());
     EXPECT_LT(pane.rows(), 2 * kManyGroups + kernel::kBatchRowsMax + 1);
   }
 }
@@ -364,14 +364,14 @@ TEST(State, the_size_of_a_checkpoint_is_proportional_to_the_changes) {
     lines.push_back(bid(-1, i, 0));
   }
   for (const char* text : kQueries) {
-    Running query(text);
+    QueryInstance query(text);
     query.push(lines);
     query.advance(second(0));
-    const auto whole = query.graph().save(Scope::kChanges);
-    const auto nothing = query.graph().save(Scope::kChanges);
+    const auto whole = query.graph().save(SnapshotScope::kChanges);
+    const auto nothing = query.graph().save(SnapshotScope::kChanges);
     query.push({lines.begin(), lines.begin() + 200});
     query.advance(second(1));
-    const auto changes = query.graph().save(Scope::kChanges);
+    const auto changes = query.graph().save(SnapshotScope::kChanges);
     ASSERT_TRUE(whole.ok() && nothing.ok() && changes.ok()) << text;
     EXPECT_GT(whole->size(), 200'000u) << text;
     EXPECT_LT(nothing->size(), 400u) << text;
@@ -395,14 +395,14 @@ void apply_changes(const std::vector<std::string>& changes, std::vector<std::str
 // Runs a query that updates its result, and moves it to a new instance while rows are pending.
 std::vector<std::string> updated_rows(const std::string& text,
                                       const std::vector<std::string>& lines) {
-  Running before(text, true);
+  QueryInstance before(text, true);
   before.push({lines.begin(), lines.begin() + 1000});
-  const auto whole = before.graph().save(Scope::kAll);
+  const auto whole = before.graph().save(SnapshotScope::kAll);
   EXPECT_TRUE(before.graph().update().ok());
   before.push({lines.begin() + 1000, lines.begin() + 2000});
-  const auto changes = before.graph().save(Scope::kChanges);
+  const auto changes = before.graph().save(SnapshotScope::kChanges);
   const auto joined = before.graph().join_states({*whole, *changes});
-  Running after(text, true);
+  QueryInstance after(text, true);
   EXPECT_TRUE(after.graph().restore({*joined}).ok());
   after.push({lines.begin() + 2000, lines.end()});
   std::vector<std::string> rows = before.output();
@@ -420,18 +420,18 @@ void expect_survives(const std::string& aggregates, bool in_groups) {
   const std::vector<std::string> begin(lines.begin(), lines.begin() + 1500);
   const std::vector<std::string> end(lines.begin() + 1500, lines.end());
   const std::string query = "SELECT auction, " + aggregates + " FROM bid GROUP BY auction";
-  Running whole(query);
+  QueryInstance whole(query);
   EXPECT_EQ(whole.has(kernel::Node::Kind::kAggregate), in_groups);
   whole.push(begin);
   whole.push(end);
-  Running one(query);
+  QueryInstance one(query);
   one.push(begin);
-  Running other(query);
+  QueryInstance other(query);
   other.push(end);
-  const auto first = one.graph().save(Scope::kAll);
-  const auto second = other.graph().save(Scope::kAll);
+  const auto first = one.graph().save(SnapshotScope::kAll);
+  const auto second = other.graph().save(SnapshotScope::kAll);
   ASSERT_TRUE(first.ok() && second.ok());
-  Running merged(query);
+  QueryInstance merged(query);
   ASSERT_TRUE(merged.graph().restore({*first}).ok());
   ASSERT_TRUE(merged.graph().restore({*second}).ok());
   const auto expected = whole.finish();

@@ -49,27 +49,28 @@ std::optional<size_t> column_before_maps(const kernel::Plan& plan, size_t column
   return found;
 }
 
-Result<kernel::Chain> compile_key(kernel::Engine& engine, const kernel::Table& target) {
+Result<kernel::FilterProjectChain> compile_key(kernel::Engine& engine,
+                                               const kernel::Table& target) {
   return engine.compile(target.columns,
                         "SELECT (" + key_expression(target) + ")::VARCHAR FROM edge");
 }
 
-// Pace says when a node of the query plan emits rows: as events arrive (kEvents), when a window
+// EmitMode says when a node of the query plan emits rows: as events arrive (kEvents), when a window
 // closes (kWindows), when a session ends (kSessions), or at the end of the input (kEnd). kMixed is
 // for a UNION ALL whose branches emit rows in no defined order relative to each other.
-enum class Pace : uint8_t { kEvents, kWindows, kSessions, kEnd, kMixed };
+enum class EmitMode : uint8_t { kEvents, kWindows, kSessions, kEnd, kMixed };
 
 // Returns when the plan node `number` emits its rows, by following its inputs. The last row written
 // for a key wins, so this also makes the session and lookup nodes that it visits keep their rows in
 // order. Sets `has_union` if it visits a UNION ALL.
-Pace find_pace(kernel::Plan& plan, size_t number, const FindView& view, bool& has_union) {
+EmitMode find_pace(kernel::Plan& plan, size_t number, const FindView& view, bool& has_union) {
   using enum kernel::Node::Kind;
   kernel::Node& node = plan.nodes[number];
   switch (node.kind) {
     case kSource: {
       kernel::Plan* const before = view(node.table);
       if (before == nullptr) {
-        return Pace::kEvents;
+        return EmitMode::kEvents;
       }
       return find_pace(*before, before->nodes.size() - 1, view, has_union);
     }
@@ -77,28 +78,28 @@ Pace find_pace(kernel::Plan& plan, size_t number, const FindView& view, bool& ha
     case kMap:
     case kTimed:
     case kExpand: return find_pace(plan, node.inputs[0], view, has_union);
-    case kSession: node.is_ordered = true; return Pace::kSessions;
+    case kSession: node.is_ordered = true; return EmitMode::kSessions;
     case kAggregate:
     case kQuery:
       if (node.windows[0].is_whole) {
         return find_pace(plan, node.inputs[0], view, has_union);
       }
       if (node.windows[0].is_timed()) {
-        return Pace::kWindows;
+        return EmitMode::kWindows;
       }
-      return Pace::kEnd;
+      return EmitMode::kEnd;
     case kUnion: {
       has_union = true;
-      std::set<Pace> paces;
+      std::set<EmitMode> paces;
       for (const size_t input : node.inputs) {
         paces.insert(find_pace(plan, input, view, has_union));
       }
-      if (paces.size() > 1 || paces.contains(Pace::kSessions)) {
-        return Pace::kMixed;
+      if (paces.size() > 1 || paces.contains(EmitMode::kSessions)) {
+        return EmitMode::kMixed;
       }
       return *paces.begin();
     }
-    default: return Pace::kEvents;
+    default: return EmitMode::kEvents;
   }
 }
 
@@ -158,11 +159,11 @@ Status prepare_final_rows(kernel::Engine& engine, const kernel::Table& target, k
     return Status::success();
   }
   bool has_union = false;
-  const Pace pace = find_pace(plan, plan.nodes.size() - 1, view, has_union);
-  if (pace == Pace::kEvents) {
+  const EmitMode pace = find_pace(plan, plan.nodes.size() - 1, view, has_union);
+  if (pace == EmitMode::kEvents) {
     return Status::success();
   }
-  if (pace == Pace::kMixed) {
+  if (pace == EmitMode::kMixed) {
     return Status(Code::kInvalidArgument,
                   "table " + target.name +
                       ": the last row written for a key wins, but the branches of this UNION ALL "

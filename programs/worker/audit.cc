@@ -30,7 +30,7 @@ verbs::Attempt parse_attempt(std::string_view text) {
 }
 
 // Checks that each result in the client's report comes from the attempt that the cluster accepted.
-void check_results(const std::map<uint64_t, const verbs::Proof*>& proofs,
+void check_results(const std::map<uint64_t, const verbs::AuditEntry*>& proofs,
                    const std::vector<PastResult>& results, std::vector<std::string>& violations) {
   std::set<std::string> names;
   for (const PastResult& result : results) {
@@ -49,11 +49,11 @@ void check_results(const std::map<uint64_t, const verbs::Proof*>& proofs,
   }
 }
 
-void print_proof(const std::string& name, const verbs::ProofPage& audit,
+void print_proof(const std::string& name, const verbs::AuditPage& audit,
                  const std::vector<PastResult>& results) {
   uint64_t attempts = 0;
   uint64_t late = 0;
-  for (const verbs::Proof& proof : audit.tasks) {
+  for (const verbs::AuditEntry& proof : audit.tasks) {
     attempts += proof.tries;
     late += proof.superseded;
   }
@@ -73,14 +73,14 @@ void print_proof(const std::string& name, const verbs::ProofPage& audit,
 
 }  // namespace
 
-std::vector<std::string> check_audit(const verbs::ProofPage& audit,
+std::vector<std::string> check_audit(const verbs::AuditPage& audit,
                                      const std::vector<PastResult>& results) {
   std::vector<std::string> violations;
   if (audit.state != verbs::RunState::kEnded) {
     violations.push_back("the run has not ended: it is " + client::word_for(audit.state));
   }
-  std::map<uint64_t, const verbs::Proof*> proofs;
-  for (const verbs::Proof& proof : audit.tasks) {
+  std::map<uint64_t, const verbs::AuditEntry*> proofs;
+  for (const verbs::AuditEntry& proof : audit.tasks) {
     const std::string task = "task " + std::to_string(proof.task.value());
     if (!proofs.emplace(proof.task.value(), &proof).second) {
       violations.push_back(task + " has two accepted results");
@@ -108,7 +108,7 @@ std::vector<std::string> check_audit(const verbs::ProofPage& audit,
   return violations;
 }
 
-Result<TestExit> show_output(const runner::Store& store, const TestOptions& options) {
+Result<TestExit> show_output(const runner::HistoryStore& store, const TestOptions& options) {
   if (options.words.empty() || options.words.size() > 2) {
     return Status(Code::kInvalidArgument, "'quorate test output' requires the name of a test");
   }
@@ -132,12 +132,12 @@ Result<TestExit> show_output(const runner::Store& store, const TestOptions& opti
   RETURN_IF_ERROR(cluster);
   const runner::TaskPosition task = parse_attempt(found->attempt).task.value();
   const Result<std::string> address =
-      Calls(*cluster).address_of_output({.name = past->cluster_run, .pool = past->pool}, task);
+      TaskClient(*cluster).address_of_output({.name = past->cluster_run, .pool = past->pool}, task);
   RETURN_IF_ERROR(address);
   LiveOutput output(past->key, false, [](runner::Stream, std::string_view bytes) {
     std::cout.write(bytes.data(), static_cast<std::streamsize>(bytes.size()));
   });
-  if (address->empty() || output.read(*address, found->attempt) != LiveOutput::Read::kWhole) {
+  if (address->empty() || output.read(*address, found->attempt) != LiveOutput::ReadStatus::kWhole) {
     return Status(Code::kUnavailable,
                   "the worker is gone, or has removed the output; 'quorate test results --failed' "
                   "shows the beginning and the end of the output");
@@ -145,7 +145,7 @@ Result<TestExit> show_output(const runner::Store& store, const TestOptions& opti
   return TestExit::kPassed;
 }
 
-Result<TestExit> show_audit(const runner::Store& store, const TestOptions& options) {
+Result<TestExit> show_audit(const runner::HistoryStore& store, const TestOptions& options) {
   std::string given;
   if (!options.words.empty()) {
     given = options.words.front();
@@ -168,7 +168,7 @@ Result<TestExit> show_audit(const runner::Store& store, const TestOptions& optio
   }
   const Result<client::Options> cluster = cluster_of_run(options, past);
   RETURN_IF_ERROR(cluster);
-  const Result<verbs::ProofPage> audit = Calls(*cluster).audit(run);
+  const Result<verbs::AuditPage> audit = TaskClient(*cluster).audit(run);
   RETURN_IF_ERROR(audit);
   const std::vector<std::string> violations = check_audit(*audit, past.results);
   if (violations.empty()) {

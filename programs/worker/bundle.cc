@@ -131,12 +131,12 @@ std::string digest_of_file(const std::string& path, uint64_t size) {
 }
 
 // Appends a chunk of a file to `out`, as "DIGEST OFFSET SIZE\n" followed by SIZE bytes.
-void put_piece(const Piece& piece, std::string& out) {
+void put_piece(const FileChunk& piece, std::string& out) {
   out.append(piece.digest).append(" ").append(std::to_string(piece.offset)).append(" ");
   out.append(std::to_string(piece.bytes.size())).append("\n").append(piece.bytes);
 }
 
-bool take_piece(std::string_view& bytes, Piece& piece) {
+bool take_piece(std::string_view& bytes, FileChunk& piece) {
   const size_t end = bytes.find('\n');
   const std::string_view head = bytes.substr(0, end);
   const size_t first = head.find(' ');

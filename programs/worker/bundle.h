@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Bundle: the files that tests need on a worker that has no access to the client's directory.
 //
-// Over a KeyedStream, the client asks whether the worker needs the files, sends the file list, and
+// Over a PskStream, the client asks whether the worker needs the files, sends the file list, and
 // then sends the contents that the worker lacks. Contents are addressed by their SHA-256 digest, so
 // files that have not changed since an earlier run are not sent again.
 #pragma once
@@ -39,13 +39,13 @@ struct Bundle {
 [[nodiscard]] std::string digest_of_file(const std::string& path, uint64_t size = UINT64_MAX);
 
 // A chunk of a file's contents.
-struct Piece {
+struct FileChunk {
   std::string_view digest;
   uint64_t offset = 0;
   std::string_view bytes;
 };
-void put_piece(const Piece& piece, std::string& out);
+void put_piece(const FileChunk& piece, std::string& out);
 // Parses the first piece and removes it from `bytes`. Returns false if there is no valid piece.
-[[nodiscard]] bool take_piece(std::string_view& bytes, Piece& piece);
+[[nodiscard]] bool take_piece(std::string_view& bytes, FileChunk& piece);
 
 }  // namespace quorate::worker

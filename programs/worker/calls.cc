@@ -102,26 +102,26 @@ verbs::Submit::Task declared_task(const NewTask& task) {
   return given;
 }
 
-Result<Taken> leases_of(const Result<client::Received<verbs::Taken>>& said) {
+Result<LeasedTasks> leases_of(const Result<client::DecodedResponse<verbs::LeaseResult>>& said) {
   RETURN_IF_ERROR(said);
-  Taken taken = {.leases = {}, .shared = {}, .last = said->last.value()};
+  LeasedTasks taken = {.leases = {}, .shared = {}, .last = said->last.value()};
   for (const verbs::Lease& lease : said->tasks) {
     taken.leases.push_back({text_of(lease.attempt), std::string(lease.name),
                             std::string(lease.payload), lease.tries, lease.time_limit});
   }
-  for (const verbs::Taken::Run& run : said->runs) {
+  for (const verbs::LeaseResult::Run& run : said->runs) {
     taken.shared[std::to_string(run.run.value())] = run.shared;
   }
   return taken;
 }
 
 // Returns nullopt if the attempt has no result because it was cancelled or is still running.
-std::optional<runner::Report> report_from(const verbs::TaskResult& result) {
+std::optional<runner::AttemptReport> report_from(const verbs::TaskResult& result) {
   const std::optional<runner::Outcome> outcome = outcome_of(result.verdict);
   if (!outcome && result.verdict != Verdict::kNotRun) {
     return std::nullopt;
   }
-  runner::Report report;
+  runner::AttemptReport report;
   report.outcome = outcome.value_or(runner::Outcome::kFailed);
   report.duration = result.duration;
   report.code = static_cast<uint32_t>(result.code);
@@ -181,7 +181,7 @@ TaskUpdate update_of(const verbs::TaskView& task) {
     update.report = report_from(task.result);
   }
   for (const verbs::AttemptView& other : task.others) {
-    const std::optional<runner::Report> report = report_from(other.result);
+    const std::optional<runner::AttemptReport> report = report_from(other.result);
     // Keep only the earlier attempts in which the test itself failed. The test is not to blame if
     // its worker was lost, or if the result arrived too late to count (`superseded`).
     if (report && is_failure(report->outcome) && report->outcome != runner::Outcome::kLost &&
@@ -193,7 +193,7 @@ TaskUpdate update_of(const verbs::TaskView& task) {
   return update;
 }
 
-Calls::Calls(const client::Options& options, std::function<bool()> is_over)
+TaskClient::TaskClient(const client::Options& options, std::function<bool()> is_over)
     : options_(options),
       client_(with_timeouts(options, kTryTimeout)),
       is_over_(std::move(is_over)) {}
@@ -202,14 +202,14 @@ Calls::Calls(const client::Options& options, std::function<bool()> is_over)
 // detects duplicates. The requests Take and Register are not idempotent, so their callers override
 // that default with `how`.
 template <class V>
-client::Answered<V> Calls::ask(const V& verb, client::Call how) {
+client::ResponseOrError<V> TaskClient::ask(const V& verb, client::Call how) {
   how.is_over = is_over_;
   return client::ask(client_, verb, std::move(how));
 }
 
 // Sends `verb` as a long poll, on a separate connection whose timeouts are longer than `wait`.
 template <class V>
-client::Answered<V> Calls::wait(const V& verb, Duration wait) {
+client::ResponseOrError<V> TaskClient::wait(const V& verb, Duration wait) {
   if (!waiting_ || waited_ < wait) {
     client::Options options = with_timeouts(options_, wait + kTransitTimeMax);
     options.timeout = wait + kTransitTimeMax * 2;
@@ -217,7 +217,7 @@ client::Answered<V> Calls::wait(const V& verb, Duration wait) {
     waited_ = wait;
   }
   const client::Call how = {.idempotent = true, .reads = true, .waits = true, .is_over = is_over_};
-  client::Answered<V> said = client::ask(*waiting_, verb, how, client::waiting_for(wait));
+  client::ResponseOrError<V> said = client::ask(*waiting_, verb, how, client::waiting_for(wait));
   // After a failure, send the next poll to another node. The node that failed may be hanging with
   // its connections still open.
   if (!said.ok()) {
@@ -227,7 +227,7 @@ client::Answered<V> Calls::wait(const V& verb, Duration wait) {
   return said;
 }
 
-Result<uint64_t> Calls::register_worker(const WorkerOffer& offer) {
+Result<uint64_t> TaskClient::register_worker(const WorkerOffer& offer) {
   const auto said = ask(verbs::Register{.worker = offer.name,
                                         .pool = offer.pool,
                                         .cpu = offer.cpu,
@@ -241,57 +241,60 @@ Result<uint64_t> Calls::register_worker(const WorkerOffer& offer) {
   return said->instance.value();
 }
 
-Result<Taken> Calls::lease_tasks(const WorkerOffer& offer, uint64_t instance, uint64_t number,
-                                 const std::vector<std::string>& held, Want want) {
+Result<LeasedTasks> TaskClient::lease_tasks(const WorkerOffer& offer, uint64_t instance,
+                                            uint64_t number, const std::vector<std::string>& held,
+                                            LeaseMode want) {
   // This many tasks fit into one response, even with the largest payloads.
   constexpr uint64_t kTasksMax = 256;
-  return leases_of(ask(verbs::Take{.worker = offer.name,
-                                   .pool = offer.pool,
-                                   .instance = Sequence(instance),
-                                   .number = number,
-                                   .limit = want == Want::kNone ? 0 : kTasksMax,
-                                   .held = attempts_named(held),
-                                   .push = want == Want::kAll},
+  return leases_of(ask(verbs::LeaseTasks{.worker = offer.name,
+                                         .pool = offer.pool,
+                                         .instance = Sequence(instance),
+                                         .number = number,
+                                         .limit = want == LeaseMode::kNone ? 0 : kTasksMax,
+                                         .held = attempts_named(held),
+                                         .push = want == LeaseMode::kAll},
                        {.idempotent = false}));
 }
 
-Result<Taken> Calls::next(const WorkerOffer& offer, uint64_t instance, uint64_t after,
-                          Duration wait) {
-  return leases_of(
-      this->wait(verbs::Next{offer.name, offer.pool, Sequence(instance), Sequence(after)}, wait));
+Result<LeasedTasks> TaskClient::next(const WorkerOffer& offer, uint64_t instance, uint64_t after,
+                                     Duration wait) {
+  return leases_of(this->wait(
+      verbs::FetchLeases{offer.name, offer.pool, Sequence(instance), Sequence(after)}, wait));
 }
 
-Result<verbs::Beaten> Calls::beat(const WorkerOffer& offer, uint64_t instance,
-                                  const std::vector<std::string>& held) {
+Result<verbs::HeartbeatResult> TaskClient::beat(const WorkerOffer& offer, uint64_t instance,
+                                                const std::vector<std::string>& held) {
   const auto said =
-      ask(verbs::Beat{offer.name, offer.pool, Sequence(instance), attempts_named(held)});
+      ask(verbs::Heartbeat{offer.name, offer.pool, Sequence(instance), attempts_named(held)});
   RETURN_IF_ERROR(said);
-  return verbs::Beaten(*said);
+  return verbs::HeartbeatResult(*said);
 }
 
-Status Calls::report(const std::string& pool, const std::vector<TaskResult>& results) {
+Status TaskClient::report(const std::string& pool, const std::vector<TaskResult>& results) {
   verbs::Report report = {.pool = pool};
   std::ranges::transform(results, std::back_inserter(report.results), declared);
   return ask(report);
 }
 
-Status Calls::give_back(const std::string& pool, const std::vector<std::string>& attempts,
-                        const std::string& why_unfit) {
+Status TaskClient::give_back(const std::string& pool, const std::vector<std::string>& attempts,
+                             const std::string& why_unfit) {
   std::string_view reason = std::string_view(why_unfit).substr(0, kReasonBytesMax);
   for (int cuts = 0; cuts < 3 && !is_utf8(reason); ++cuts) {
     reason.remove_suffix(1);  // the cut may have split a UTF-8 character
   }
-  return ask(verbs::Return{
+  return ask(verbs::ReturnTasks{
       .pool = pool,
       .attempts = attempts_named(attempts),
       .unfit = !why_unfit.empty(),
       .reason = is_utf8(reason) ? reason : "the worker's error message is not valid UTF-8"});
 }
 
-Status Calls::leave(const WorkerOffer& offer) { return ask(verbs::Leave{offer.name, offer.pool}); }
+Status TaskClient::leave(const WorkerOffer& offer) {
+  return ask(verbs::Leave{offer.name, offer.pool});
+}
 
-Status Calls::submit(const NewRun& run, uint64_t first, const std::vector<NewTask>& tasks,
-                     bool is_last) {
+Status TaskClient::submit(const NewRun& run, uint64_t first, const std::vector<NewTask>& tasks,
+                          bool is_last) {
   verbs::Submit submit = {.run = run.name,
                           .pool = run.pool,
                           .first = first,
@@ -306,24 +309,26 @@ Status Calls::submit(const NewRun& run, uint64_t first, const std::vector<NewTas
   return ask(submit);
 }
 
-Status Calls::limit(const NewRun& run, Duration time_limit) {
+Status TaskClient::limit(const NewRun& run, Duration time_limit) {
   return ask(verbs::Configure{run.name, run.pool, {.time_limit = time_limit}});
 }
 
-Status Calls::cancel(const NewRun& run, const std::string& reason) {
+Status TaskClient::cancel(const NewRun& run, const std::string& reason) {
   return ask(verbs::Cancel{.run = run.name, .pool = run.pool, .reason = reason});
 }
 
-Result<RunEvents> Calls::events(const NewRun& run, uint64_t after, Duration wait) {
+Result<RunEvents> TaskClient::events(const NewRun& run, uint64_t after, Duration wait) {
   return follow(run, false, after, wait);
 }
 
-Result<RunEvents> Calls::ends(const NewRun& run, uint64_t after, Duration wait) {
+Result<RunEvents> TaskClient::ends(const NewRun& run, uint64_t after, Duration wait) {
   return follow(run, true, after, wait);
 }
 
-Result<RunEvents> Calls::follow(const NewRun& run, bool only_ends, uint64_t after, Duration wait) {
-  const auto page = this->wait(verbs::Events{run.name, run.pool, Sequence(after), only_ends}, wait);
+Result<RunEvents> TaskClient::follow(const NewRun& run, bool only_ends, uint64_t after,
+                                     Duration wait) {
+  const auto page =
+      this->wait(verbs::ListEvents{run.name, run.pool, Sequence(after), only_ends}, wait);
   RETURN_IF_ERROR(page);
   RunEvents events = {.tasks = {}, .addresses = {}, .last = after, .has_ended = page->ended};
   for (const verbs::TaskView& task : page->tasks) {
@@ -334,31 +339,31 @@ Result<RunEvents> Calls::follow(const NewRun& run, bool only_ends, uint64_t afte
   return events;
 }
 
-Result<client::Received<verbs::TaskView>> Calls::look_up(const NewRun& run,
-                                                         runner::TaskPosition task) {
-  const auto page = ask(verbs::Results{
+Result<client::DecodedResponse<verbs::TaskView>> TaskClient::look_up(const NewRun& run,
+                                                                     runner::TaskPosition task) {
+  const auto page = ask(verbs::ListResults{
       .run = run.name, .pool = run.pool, .details = true, .after = task - 1, .limit = 1});
   RETURN_IF_ERROR(page);
   if (page->tasks.empty()) {
     return Status(Code::kNotFound, "the run has no task " + std::to_string(task));
   }
-  return client::Received<verbs::TaskView>{page->tasks.front(), page->body};
+  return client::DecodedResponse<verbs::TaskView>{page->tasks.front(), page->body};
 }
 
-Result<TaskUpdate> Calls::details(const NewRun& run, runner::TaskPosition task) {
+Result<TaskUpdate> TaskClient::details(const NewRun& run, runner::TaskPosition task) {
   const auto found = look_up(run, task);
   RETURN_IF_ERROR(found);
   return update_of(*found);
 }
 
-Result<std::string> Calls::address_of_output(const NewRun& run, runner::TaskPosition task) {
+Result<std::string> TaskClient::address_of_output(const NewRun& run, runner::TaskPosition task) {
   const auto found = look_up(run, task);
   RETURN_IF_ERROR(found);
   return std::string(found->address);
 }
 
-Result<std::vector<runner::WorkerState>> Calls::workers(const std::string& pool) {
-  const auto page = ask(verbs::Workers{.pool = pool, .limit = kPageItems});
+Result<std::vector<runner::WorkerState>> TaskClient::workers(const std::string& pool) {
+  const auto page = ask(verbs::ListWorkers{.pool = pool, .limit = kPageItems});
   RETURN_IF_ERROR(page);
   std::vector<runner::WorkerState> workers;
   for (const verbs::WorkerView& each : page->workers) {
@@ -371,12 +376,12 @@ Result<std::vector<runner::WorkerState>> Calls::workers(const std::string& pool)
   return workers;
 }
 
-Result<client::Received<verbs::RunView>> Calls::info(const NewRun& run) {
+Result<client::DecodedResponse<verbs::RunView>> TaskClient::info(const NewRun& run) {
   return ask(verbs::Info{run.name, run.pool});
 }
 
-Result<verbs::ProofPage> Calls::audit(const NewRun& run) {
-  verbs::ProofPage all;
+Result<verbs::AuditPage> TaskClient::audit(const NewRun& run) {
+  verbs::AuditPage all;
   do {
     const uint64_t after = all.tasks.empty() ? 0 : all.tasks.back().task.value();
     const auto page = ask(verbs::Audit{run.name, run.pool, after, kPageItems});
@@ -388,8 +393,8 @@ Result<verbs::ProofPage> Calls::audit(const NewRun& run) {
   return all;
 }
 
-Status Calls::history(const std::string& pool, const std::string& suite, bool flaky,
-                      const SeeTest& see) {
+Status TaskClient::history(const std::string& pool, const std::string& suite, bool flaky,
+                           const SeeTest& see) {
   std::string after;
   do {  // The loop follows the cursor `next`, because an empty page need not be the last one.
     const auto page = ask(verbs::History{suite, pool, flaky, after, kPageItems});
@@ -438,8 +443,8 @@ std::vector<std::string> read_names(std::string_view text) {
   return names;
 }
 
-Result<Amounts> read_amounts(std::string_view text, std::string_view flag) {
-  Amounts amounts;
+Result<ResourceAmounts> read_amounts(std::string_view text, std::string_view flag) {
+  ResourceAmounts amounts;
   for (const std::string& each : read_names(text)) {
     const size_t equals = std::min(each.find('='), each.size());
     const std::string name = each.substr(0, equals);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Calls: a client for the HTTP API of the task service, used by both test clients and workers. A
-// "run" is a named set of tasks that a client submits. An "attempt" is one execution of a task.
+// TaskClient: a client for the HTTP API of the task service, used by both test clients and workers.
+// A "run" is a named set of tasks that a client submits. An "attempt" is one execution of a task.
 //
 // Every call blocks and is retried on other nodes as long as that is safe. An error therefore means
 // that the cluster rejected the call or did not respond within the timeout. Not thread-safe.
@@ -50,7 +50,7 @@ struct Lease {
   Duration time_limit = {};
 };
 
-struct Taken {
+struct LeasedTasks {
   std::vector<Lease> leases;
   // The settings that all tasks of a run share (JSON, see payload.h), keyed by run number.
   std::map<std::string, std::string> shared;
@@ -110,38 +110,39 @@ struct RunEvents {
 // that declared() returns holds string views into `result`, which must outlive it.
 [[nodiscard]] verbs::TaskResult declared(const TaskResult& result);
 [[nodiscard]] TaskResult owned(const verbs::TaskResult& result);
-// Converts the cluster's view of a task to the type that runner::Tracker consumes.
+// Converts the cluster's view of a task to the type that runner::RemoteRunTracker consumes.
 [[nodiscard]] runner::TaskUpdate update_of(const verbs::TaskView& task);
 
-class Calls {
+class TaskClient {
  public:
   // `is_over` lets you abort a blocking call, for example on Ctrl-C. A waiting call polls
   // is_over(), and fails as soon as the result is true.
-  explicit Calls(const client::Options& options, std::function<bool()> is_over = {});
+  explicit TaskClient(const client::Options& options, std::function<bool()> is_over = {});
 
   // ---- workers ----
   // Registers the worker and returns an instance number, which identifies this registration in
   // later calls.
   [[nodiscard]] Result<uint64_t> register_worker(const WorkerOffer& offer);
-  // Want says whether lease_tasks() asks for more tasks. In either case, the call lists the
+  // LeaseMode says whether lease_tasks() asks for more tasks. In either case, the call lists the
   // attempts that the worker has (`held`). The cluster uses this list to find tasks that it
   // assigned in a response that never arrived, and reassigns those tasks. See
   // service/task/worker_verbs.h.
-  enum class Want : uint8_t {
+  enum class LeaseMode : uint8_t {
     kNone,
     // Leases as many tasks as the worker has room for. The cluster also assigns more tasks as room
     // becomes free, and next() returns those.
     kAll,
   };
-  [[nodiscard]] Result<Taken> lease_tasks(const WorkerOffer& offer, uint64_t instance,
-                                          uint64_t number, const std::vector<std::string>& held,
-                                          Want want);
-  // Long-polls for newly assigned tasks for up to `wait`. `after` is the cursor Taken::last from
-  // the previous call of lease_tasks() or next().
-  [[nodiscard]] Result<Taken> next(const WorkerOffer& offer, uint64_t instance, uint64_t after,
-                                   Duration wait);
-  [[nodiscard]] Result<verbs::Beaten> beat(const WorkerOffer& offer, uint64_t instance,
-                                           const std::vector<std::string>& held);
+  [[nodiscard]] Result<LeasedTasks> lease_tasks(const WorkerOffer& offer, uint64_t instance,
+                                                uint64_t number,
+                                                const std::vector<std::string>& held,
+                                                LeaseMode want);
+  // Long-polls for newly assigned tasks for up to `wait`. `after` is the cursor LeasedTasks::last
+  // from the previous call of lease_tasks() or next().
+  [[nodiscard]] Result<LeasedTasks> next(const WorkerOffer& offer, uint64_t instance,
+                                         uint64_t after, Duration wait);
+  [[nodiscard]] Result<verbs::HeartbeatResult> beat(const WorkerOffer& offer, uint64_t instance,
+                                                    const std::vector<std::string>& held);
   [[nodiscard]] Status report(const std::string& pool, const std::vector<TaskResult>& results);
   // Hands attempts back to the cluster without a result, so that their tasks can be reassigned. If
   // the worker cannot run such tasks at all (for example, pytest does not start), `why_unfit` gives
@@ -166,21 +167,22 @@ class Calls {
   // Returns the address that serves the task's complete output, or "" if its worker is gone.
   [[nodiscard]] Result<std::string> address_of_output(const NewRun& run, runner::TaskPosition task);
   [[nodiscard]] Result<std::vector<runner::WorkerState>> workers(const std::string& pool);
-  [[nodiscard]] Result<client::Received<verbs::RunView>> info(const NewRun& run);
+  [[nodiscard]] Result<client::DecodedResponse<verbs::RunView>> info(const NewRun& run);
   // Returns, for every task, the log indexes of its final lease and of its verdict. They let a
   // client verify that each result was counted exactly once. Fetches as many pages as needed.
-  [[nodiscard]] Result<verbs::ProofPage> audit(const NewRun& run);
+  [[nodiscard]] Result<verbs::AuditPage> audit(const NewRun& run);
   using SeeTest = std::function<void(const verbs::HistoryView& test)>;
   [[nodiscard]] Status history(const std::string& pool, const std::string& suite, bool flaky,
                                const SeeTest& see);
 
  private:
   template <class V>
-  [[nodiscard]] client::Answered<V> ask(const V& verb, client::Call how = {.idempotent = true});
+  [[nodiscard]] client::ResponseOrError<V> ask(const V& verb,
+                                               client::Call how = {.idempotent = true});
   template <class V>
-  [[nodiscard]] client::Answered<V> wait(const V& verb, Duration wait);
-  [[nodiscard]] Result<client::Received<verbs::TaskView>> look_up(const NewRun& run,
-                                                                  runner::TaskPosition task);
+  [[nodiscard]] client::ResponseOrError<V> wait(const V& verb, Duration wait);
+  [[nodiscard]] Result<client::DecodedResponse<verbs::TaskView>> look_up(const NewRun& run,
+                                                                         runner::TaskPosition task);
   [[nodiscard]] Result<RunEvents> follow(const NewRun& run, bool only_ends, uint64_t after,
                                          Duration wait);
 
@@ -193,7 +195,7 @@ class Calls {
 };
 
 // A list of resources as given on the command line: "cpu=2,memory=4g,gpu=1".
-struct Amounts {
+struct ResourceAmounts {
   uint64_t cpu = 1;
   uint64_t memory = 0;  // bytes
   Slots slots = {};
@@ -201,12 +203,12 @@ struct Amounts {
 
 // Parses a resource list such as "cpu=2,memory=4g". `flag` is the name of the command-line option,
 // for error messages.
-[[nodiscard]] Result<Amounts> read_amounts(std::string_view text, std::string_view flag);
+[[nodiscard]] Result<ResourceAmounts> read_amounts(std::string_view text, std::string_view flag);
 // Parses a size such as "512m" or "16g" into bytes.
 [[nodiscard]] Result<uint64_t> read_bytes(std::string_view text, std::string_view flag);
 // The valid range for lease durations and task time limits.
-inline constexpr cli::SpanLimits kTaskSpan = {.min = Duration::millis(1),
-                                              .max = Duration::seconds(int64_t{365} * 86'400)};
+inline constexpr cli::DurationLimits kTaskSpan = {.min = Duration::millis(1),
+                                                  .max = Duration::seconds(int64_t{365} * 86'400)};
 // Splits a comma-separated list and drops empty items.
 [[nodiscard]] std::vector<std::string> read_names(std::string_view text);
 

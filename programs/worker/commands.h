@@ -10,9 +10,9 @@
 
 namespace quorate::cli {
 
-[[nodiscard]] Exit worker_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode worker_main(const std::vector<std::string>& words, Io& io);
 // Returns the exit code of the remote command.
-[[nodiscard]] Exit exec_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode exec_main(const std::vector<std::string>& words, Io& io);
 
 [[nodiscard]] std::span<const Flag> worker_flags();
 [[nodiscard]] std::span<const Flag> exec_flags();

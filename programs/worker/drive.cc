@@ -17,26 +17,26 @@ namespace quorate::worker {
 namespace {
 
 using runner::Event;
-using runner::Machine;
+using runner::ProcessPool;
 
 // Time between asking tests to stop and killing them.
 constexpr Duration kKillDelay = Duration::seconds(3);
 constexpr int kPytestUsage = 4;  // pytest's exit code for a usage error
 
-class Drive {
+class LocalDriver {
  public:
-  Drive(runner::Run& run, Terminal& terminal, const DriveOptions& options)
+  LocalDriver(runner::Run& run, Terminal& terminal, const DriverOptions& options)
       : run_(run),
         options_(options),
-        began_(Machine::now()),
+        began_(ProcessPool::now()),
         display_(run, terminal, began_),
         machine_(machine_options(), [this](const Event& event) { handle_event(event); }),
         deadline_(options.deadline == Duration() ? Instant::never() : began_ + options.deadline) {}
 
-  Driven go() {
+  DriverResult go() {
     if (options_.pytest) {
       if (const std::optional<TestExit> exit = open_pytest()) {
-        return {*exit, began_, Machine::now() - began_};
+        return {*exit, began_, ProcessPool::now() - began_};
       }
     } else {
       display_.open();
@@ -52,7 +52,7 @@ class Drive {
     } while (repeat_unconfirmed());
     run_.record_rest();
     close_pytest();
-    const Instant end = Machine::now();
+    const Instant end = ProcessPool::now();
     if (exit_ != TestExit::kUsage && exit_ != TestExit::kInfrastructure) {
       display_.close(end);
     }
@@ -105,12 +105,12 @@ class Drive {
     exit_ = controller_->close(run_.ledger()).value_or(exit_);
     if (controller_->failure()) {
       run_.add_result(std::string(runner::kPytestSession), *controller_->failure());
-      show(Machine::now());
+      show(ProcessPool::now());
     }
   }
 
-  [[nodiscard]] runner::MachineOptions machine_options() const {
-    runner::MachineOptions machine;
+  [[nodiscard]] runner::ProcessPoolOptions machine_options() const {
+    runner::ProcessPoolOptions machine;
     machine.environment = runner::inherited_environment();
     machine.folder = options_.folder;
     machine.signals = &signals_;
@@ -135,7 +135,7 @@ class Drive {
   }
 
   void step() {
-    show(Machine::now());
+    show(ProcessPool::now());
     machine_.turn(std::min({display_.next(), deadline_, kill_at_}));
     for (const uint32_t process : run_.take_released()) {
       machine_.release(process);
@@ -144,8 +144,8 @@ class Drive {
       machine_.stop();
     }
     take_signals();
-    keep_time(Machine::now());
-    show(Machine::now());
+    keep_time(ProcessPool::now());
+    show(ProcessPool::now());
   }
 
   void handle_event(const Event& event) {
@@ -178,9 +178,9 @@ class Drive {
       exit_ = event.ending.exit_code == kPytestUsage ? TestExit::kUsage : TestExit::kInfrastructure;
       run_.interrupt();
       machine_.signal(SIGTERM);
-      kill_at_ = Machine::now() + kKillDelay;
+      kill_at_ = ProcessPool::now() + kKillDelay;
     }
-    std::optional<runner::Report> failure = runner::failure_of_session(event);
+    std::optional<runner::AttemptReport> failure = runner::failure_of_session(event);
     if (failure && kill_at_ == Instant::never()) {
       run_.add_result(std::string(runner::kPytestSession), std::move(*failure));
     }
@@ -217,15 +217,15 @@ class Drive {
     exit_ = why;
     run_.interrupt();
     machine_.signal(signal);
-    kill_at_ = Machine::now() + kKillDelay;
+    kill_at_ = ProcessPool::now() + kKillDelay;
   }
 
   runner::Run& run_;
-  const DriveOptions& options_;
+  const DriverOptions& options_;
   const Instant began_;
-  Display display_;
+  ProgressDisplay display_;
   runner::Signals signals_;
-  Machine machine_;
+  ProcessPool machine_;
   std::optional<PytestController> controller_;
   Instant deadline_;
   Instant kill_at_ = Instant::never();  // when the grace period of stopped tests ends
@@ -239,16 +239,16 @@ class Drive {
 
 TestExit exit_of(const runner::Progress& run) {
   switch (runner::conclude(run)) {
-    case runner::Conclusion::kPassed: return TestExit::kPassed;
-    case runner::Conclusion::kFailed: return TestExit::kFailed;
-    case runner::Conclusion::kEmpty: return TestExit::kUsage;
-    case runner::Conclusion::kIncomplete: break;
+    case runner::RunVerdict::kPassed: return TestExit::kPassed;
+    case runner::RunVerdict::kFailed: return TestExit::kFailed;
+    case runner::RunVerdict::kEmpty: return TestExit::kUsage;
+    case runner::RunVerdict::kIncomplete: break;
   }
   return TestExit::kInfrastructure;
 }
 
-Driven drive(runner::Run& run, Terminal& terminal, const DriveOptions& options) {
-  return Drive(run, terminal, options).go();
+DriverResult drive(runner::Run& run, Terminal& terminal, const DriverOptions& options) {
+  return LocalDriver(run, terminal, options).go();
 }
 
 }  // namespace quorate::worker

@@ -22,7 +22,7 @@ enum class TestExit : int {
   kInterrupted = 130,  // 128 + SIGINT, as in shells
 };
 
-struct DriveOptions {
+struct DriverOptions {
   Duration deadline;   // zero: none
   std::string folder;  // for temporary files of the run
   // The command that starts pytest; unset for other tools. With pytest, the list of tests is not
@@ -35,7 +35,7 @@ struct DriveOptions {
   bool is_plain = false;  // the user has asked for a single, ordinary pytest process
 };
 
-struct Driven {
+struct DriverResult {
   TestExit exit = TestExit::kPassed;
   Instant began;
   Duration duration;
@@ -47,6 +47,7 @@ struct Driven {
 // Returns the exit code of a run that was not interrupted.
 [[nodiscard]] TestExit exit_of(const runner::Progress& run);
 
-[[nodiscard]] Driven drive(runner::Run& run, Terminal& terminal, const DriveOptions& options);
+[[nodiscard]] DriverResult drive(runner::Run& run, Terminal& terminal,
+                                 const DriverOptions& options);
 
 }  // namespace quorate::worker

@@ -75,7 +75,7 @@ bool has_unread_input() {
 
 namespace {
 
-using runner::Machine;
+using runner::ProcessPool;
 using runner::TaskUpdate;
 
 constexpr int kTimedOut = 124;  // as in timeout(1)
@@ -121,7 +121,7 @@ Examples:
   cmake -DCMAKE_CROSSCOMPILING_EMULATOR="quorate;exec;--" ..     # ctest -j 20 uses all workers
   ls *.wav | xargs -P 20 -I {} quorate exec -- flac {})";
 
-struct Remote {
+struct RemoteTask {
   NewRun run;
   NewTask task;
   std::string key;
@@ -130,9 +130,9 @@ struct Remote {
 
 // A thread that handles signals and sends keep-alives, without which the cluster would cancel the
 // command. The first signal cancels the command; a second signal exits this process immediately.
-class Watcher {
+class KeepAliveThread {
  public:
-  Watcher(const client::Options& options, const NewRun& run) : run_(run) {
+  KeepAliveThread(const client::Options& options, const NewRun& run) : run_(run) {
     sigemptyset(&awaited_);
     for (const int number : {SIGINT, SIGTERM, SIGHUP, SIGPIPE}) {
       sigaddset(&awaited_, number);
@@ -140,14 +140,14 @@ class Watcher {
     sigprocmask(SIG_BLOCK, &awaited_, nullptr);
     thread_ = std::thread([this, options] { watch(options); });
   }
-  ~Watcher() {
+  ~KeepAliveThread() {
     ends_ = true;
     // The thread sleeps in sigtimedwait(), so a signal is needed to wake it.
     pthread_kill(thread_.native_handle(), SIGPIPE);
     thread_.join();
   }
-  Watcher(const Watcher&) = delete;
-  Watcher& operator=(const Watcher&) = delete;
+  KeepAliveThread(const KeepAliveThread&) = delete;
+  KeepAliveThread& operator=(const KeepAliveThread&) = delete;
 
   [[nodiscard]] int signal() const { return signal_; }
   // Cancels the command because the reader of our output has closed the pipe.
@@ -156,7 +156,7 @@ class Watcher {
  private:
   void cancel(client::Options options) {
     options.timeout = kCancelCommandTimeout;
-    const Status status = Calls(options).cancel(run_, "interrupted");
+    const Status status = TaskClient(options).cancel(run_, "interrupted");
     if (!status.ok() && status.code() != Code::kNotFound) {
       constexpr std::string_view kWhy =
           "quorate: the cluster does not respond; it will cancel the command itself\n";
@@ -166,8 +166,8 @@ class Watcher {
   }
 
   void watch(const client::Options& options) {
-    Calls calls(options);
-    const Instant began = Machine::now();
+    TaskClient calls(options);
+    const Instant began = ProcessPool::now();
     const timespec pause = {kRenewCommand.millis() / 1'000, 0};
     while (!ends_) {
       const int number = sigtimedwait(&awaited_, nullptr, &pause);
@@ -182,7 +182,7 @@ class Watcher {
         cancel(options);
       } else if (run_.time_limit != Duration()) {
         // Keep-alive: moves the deadline of the run to kClusterAbsenceMax from now.
-        (void)calls.limit(run_, Machine::now() - began + kClusterAbsenceMax).ok();
+        (void)calls.limit(run_, ProcessPool::now() - began + kClusterAbsenceMax).ok();
       }
     }
   }
@@ -195,9 +195,9 @@ class Watcher {
 };
 
 // Submits the command and follows it until it ends. go() returns the exit code.
-class Conversation {
+class RemoteExecution {
  public:
-  Conversation(cli::Session& session, const Remote& remote)
+  RemoteExecution(cli::Session& session, const RemoteTask& remote)
       : session_(session),
         remote_(remote),
         calls_(session.client_options()),
@@ -240,16 +240,16 @@ class Conversation {
           is_first ? calls_.ends(remote_.run, after, kShort)
                    : calls_.events(remote_.run, after, is_reading ? kShortPoll : pause);
       if (!events.ok()) {
-        const bool may_pass = row_of(events.status().code()).retry != Retry::kNo;
+        const bool may_pass = row_of(events.status().code()).retry != RetrySafety::kNo;
         if (watcher_.signal() != 0) {
           return kBySignal + watcher_.signal();
         }
-        if (!may_pass || Machine::now() - heard_at > kOutageMax) {
+        if (!may_pass || ProcessPool::now() - heard_at > kOutageMax) {
           return fail(events.status().message());
         }
         continue;  // the command keeps running during the outage
       }
-      heard_at = Machine::now();
+      heard_at = ProcessPool::now();
       after = events->last;
       for (size_t at = 0; at < events->tasks.size(); ++at) {
         newest_ = events->tasks[at];
@@ -272,14 +272,14 @@ class Conversation {
                 ? last->worker +
                       " started the command too late. It was cancelled, but may have partly run"
                 : "no worker became available in time; see 'quorate workers ls'");
-      } else if (Machine::now() - began_ >= kSilence && !std::exchange(has_said_, true)) {
+      } else if (ProcessPool::now() - began_ >= kSilence && !std::exchange(has_said_, true)) {
         say_what_is_missing();
       }
     }
   }
 
  private:
-  using Read = LiveOutput::Read;
+  using ReadStatus = LiveOutput::ReadStatus;
 
   // Submits the command, and retries if the outcome is unknown. A retry cannot run the command
   // twice: it is always submitted as task 1 of the same run, so the cluster ignores a duplicate.
@@ -287,7 +287,7 @@ class Conversation {
     for (;;) {
       Status status = calls_.submit(remote_.run, 1, {remote_.task}, true);
       if (status.code() != Code::kUnknownOutcome || watcher_.signal() != 0 ||
-          Machine::now() - began_ > kOutageMax) {
+          ProcessPool::now() - began_ > kOutageMax) {
         return status;
       }
     }
@@ -304,7 +304,7 @@ class Conversation {
   // the command, there is no timeout, and the function returns a large constant.
   [[nodiscard]] Duration left() const {
     if (remote_.wait && newest_.attempt.empty()) {
-      return std::max(Duration(), began_ + *remote_.wait - Machine::now());
+      return std::max(Duration(), began_ + *remote_.wait - ProcessPool::now());
     }
     return kClusterAbsenceMax;
   }
@@ -321,7 +321,7 @@ class Conversation {
   }
 
   [[nodiscard]] bool can_read() const {
-    return read_ != Read::kWhole && read_ != Read::kUnreachable;
+    return read_ != ReadStatus::kWhole && read_ != ReadStatus::kUnreachable;
   }
 
   void copy_output() {
@@ -330,7 +330,7 @@ class Conversation {
         say("the worker was lost; the command runs again on " + newest_.worker);
       }
       attempt_ = newest_.attempt;
-      read_ = address_.empty() ? Read::kUnreachable : Read::kNotThere;
+      read_ = address_.empty() ? ReadStatus::kUnreachable : ReadStatus::kNotThere;
     }
     if (can_read()) {
       read_ = live_.read(address_, attempt_);
@@ -345,7 +345,7 @@ class Conversation {
       return;
     }
     const Result<runner::TaskUpdate> details = calls_.details(remote_.run, 1);
-    const Rest rest =
+    const RemainingOutput rest =
         rest_of_output(details.ok() && details->report ? details->report->output : std::string(),
                        newest_.output_size, shown);
     (void)write_all(STDOUT_FILENO, rest.text);
@@ -364,7 +364,7 @@ class Conversation {
       do {
         shown = live_.size(newest_.attempt);
         copy_output();
-      } while (read_ == Read::kSilent && live_.size(newest_.attempt) > shown);
+      } while (read_ == ReadStatus::kSilent && live_.size(newest_.attempt) > shown);
       print_rest();
     }
     if (!newest_.report) {
@@ -376,7 +376,7 @@ class Conversation {
     if (has_unread_input()) {
       say("standard input was not forwarded to the command; use --stdin to forward it");
     }
-    const runner::Report& report = *newest_.report;
+    const runner::AttemptReport& report = *newest_.report;
     std::string where;
     if (!newest_.worker.empty()) {
       where = " (on " + newest_.worker + ")";
@@ -400,29 +400,30 @@ class Conversation {
   }
 
   cli::Session& session_;
-  const Remote& remote_;
-  Calls calls_;
-  const Instant began_ = Machine::now();
-  Watcher watcher_;
+  const RemoteTask& remote_;
+  TaskClient calls_;
+  const Instant began_ = ProcessPool::now();
+  KeepAliveThread watcher_;
   LiveOutput live_;
   TaskUpdate newest_;
-  std::string address_;          // address of the task's worker
-  std::string attempt_;          // the attempt whose output is being read
-  Read read_ = Read::kNotThere;  // result of the last read
+  std::string address_;                      // address of the task's worker
+  std::string attempt_;                      // the attempt whose output is being read
+  ReadStatus read_ = ReadStatus::kNotThere;  // result of the last read
   bool has_asked_ = false;
   bool has_said_ = false;
 };
 
-Result<Remote> remote_of(const cli::Arguments& arguments) {
-  Remote remote;
-  const Result<Amounts> needs = read_amounts(arguments.value("--needs").value_or(""), "--needs");
+Result<RemoteTask> remote_of(const cli::Arguments& arguments) {
+  RemoteTask remote;
+  const Result<ResourceAmounts> needs =
+      read_amounts(arguments.value("--needs").value_or(""), "--needs");
   RETURN_IF_ERROR(needs);
   remote.key = client::new_idempotency_key();
   remote.run.name = "exec-" + remote.key.substr(0, 16);
   remote.run.pool = arguments.value("--pool").value_or("default");
   remote.run.keep = kKeepCommand;
   remote.run.time_limit = kClusterAbsenceMax;
-  Shared shared;
+  RunPayload shared;
   std::error_code error;
   const std::string here = std::filesystem::current_path(error).string();
   shared.folder =
@@ -462,13 +463,13 @@ Result<Remote> remote_of(const cli::Arguments& arguments) {
   return remote;
 }
 
-cli::Exit run_exec(cli::Session& session) {
-  const Result<Remote> remote = remote_of(session.arguments());
+cli::ExitCode run_exec(cli::Session& session) {
+  const Result<RemoteTask> remote = remote_of(session.arguments());
   if (!remote.ok()) {
     (void)session.usage_error(remote.status().message());
-    return static_cast<cli::Exit>(kNotRun);
+    return static_cast<cli::ExitCode>(kNotRun);
   }
-  return static_cast<cli::Exit>(Conversation(session, *remote).go());
+  return static_cast<cli::ExitCode>(RemoteExecution(session, *remote).go());
 }
 
 }  // namespace
@@ -479,7 +480,7 @@ namespace quorate::cli {
 
 std::span<const Flag> exec_flags() { return worker::kExecFlags; }
 
-Exit exec_main(const std::vector<std::string>& words, Io& io) {
+ExitCode exec_main(const std::vector<std::string>& words, Io& io) {
   static constexpr Command kCommand = {"exec",
                                        "[FLAGS] -- COMMAND...",
                                        "Run a command on some worker of a cluster.",
@@ -488,7 +489,7 @@ Exit exec_main(const std::vector<std::string>& words, Io& io) {
                                        1,
                                        SIZE_MAX,
                                        worker::run_exec};
-  const Exit exit = run_single(kCommand, words, io);
+  const ExitCode exit = run_single(kCommand, words, io);
   return exit;
 }
 

@@ -16,7 +16,7 @@
 
 namespace quorate::worker {
 
-Status Collector::fetch(const KeyedStream& worker) {
+Status ArtifactCollector::fetch(const PskStream& worker) {
   std::string request = "made " + folder_;
   for (const std::string& glob : globs_) {
     request += "\n" + glob;
@@ -41,7 +41,7 @@ Status Collector::fetch(const KeyedStream& worker) {
   return Status::success();
 }
 
-Status Collector::fetch_file(const KeyedStream& worker, const BundleFile& file) {
+Status ArtifactCollector::fetch_file(const PskStream& worker, const BundleFile& file) {
   namespace fs = std::filesystem;
   const fs::path given = file.path;
   fs::path path = given;
@@ -120,7 +120,7 @@ void FileSender::serve(const std::string& address, const std::string& attempt) {
   }
 }
 
-SessionEnds FileSender::end_sessions() {
+SessionResults FileSender::end_sessions() {
   std::set<std::string> addresses;
   {
     const std::lock_guard lock(mutex_);
@@ -128,15 +128,15 @@ SessionEnds FileSender::end_sessions() {
   }
   // Send "end" to all workers before reading any response, so that they tear down their pytest
   // sessions in parallel.
-  std::vector<KeyedStream> workers;
+  std::vector<PskStream> workers;
   for (const std::string& address : addresses) {
-    Result<KeyedStream> worker = KeyedStream::connect(address, run_, key_, kForSessions, &hangup_);
+    Result<PskStream> worker = PskStream::connect(address, run_, key_, kForSessions, &hangup_);
     if (worker.ok() && worker->send("end")) {
       workers.push_back(std::move(*worker));
     }
   }
-  SessionEnds ends;
-  for (const KeyedStream& worker : workers) {
+  SessionResults ends;
+  for (const PskStream& worker : workers) {
     Result<std::string> answer = worker.receive();
     for (int waits = 1; answer.status().code() == Code::kTimeout && waits < kWaitsForSessions;
          ++waits) {
@@ -157,14 +157,13 @@ SessionEnds FileSender::end_sessions() {
   return ends;
 }
 
-void FileSender::collect(Collector& collector) {
+void FileSender::collect(ArtifactCollector& collector) {
   std::unique_lock lock(mutex_);
   const std::set<std::string> addresses = supplied_;
   const std::string run = run_;
   for (const std::string& address : addresses) {
     lock.unlock();
-    const Result<KeyedStream> worker =
-        KeyedStream::connect(address, run, key_, kForFiles, &hangup_);
+    const Result<PskStream> worker = PskStream::connect(address, run, key_, kForFiles, &hangup_);
     const Status status = worker.ok() ? collector.fetch(*worker) : worker.status();
     lock.lock();
     if (!status.ok()) {
@@ -222,8 +221,7 @@ void FileSender::forget(const Files& files) {
 }
 
 Status FileSender::send(const std::string& address, const std::string& run) {
-  const Result<KeyedStream> worker =
-      KeyedStream::connect(address, run, key_, kWorkerTimeout, &hangup_);
+  const Result<PskStream> worker = PskStream::connect(address, run, key_, kWorkerTimeout, &hangup_);
   RETURN_IF_ERROR(worker);
   const Result<std::string> wish = worker->ask("wanted");
   if (!wish.ok() || *wish != "yes") {
@@ -256,7 +254,7 @@ Status FileSender::send(const std::string& address, const std::string& run) {
   return sent;
 }
 
-Status FileSender::send_contents(const KeyedStream& worker, const Files& files,
+Status FileSender::send_contents(const PskStream& worker, const Files& files,
                                  std::set<std::string> missing) {
   std::string message(kContents);
   for (const BundleFile& file : (*files)->files) {

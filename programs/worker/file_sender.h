@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // File transfer between a test client and workers that have no access to its directory. FileSender
-// uploads the project; Collector downloads the files that tests produced.
+// uploads the project; ArtifactCollector downloads the files that tests produced.
 #pragma once
 
 #include <condition_variable>
@@ -21,26 +21,26 @@
 namespace quorate::worker {
 
 // Downloads the files that tests created or changed on workers, for --collect.
-class Collector {
+class ArtifactCollector {
  public:
   // The globs are relative to `folder`, an absolute path.
-  Collector(std::string folder, std::vector<std::string> globs)
+  ArtifactCollector(std::string folder, std::vector<std::string> globs)
       : folder_(std::move(folder)), globs_(std::move(globs)) {}
 
   // Downloads the matching files of one worker. If another worker delivered different contents for
   // the same path, a number is added to the name: "log.txt", "log.2.txt".
-  [[nodiscard]] Status fetch(const KeyedStream& worker);
+  [[nodiscard]] Status fetch(const PskStream& worker);
   [[nodiscard]] size_t count() const { return digests_.size(); }
 
  private:
-  [[nodiscard]] Status fetch_file(const KeyedStream& worker, const BundleFile& file);
+  [[nodiscard]] Status fetch_file(const PskStream& worker, const BundleFile& file);
 
   const std::string folder_;
   const std::vector<std::string> globs_;
   std::map<std::string, std::string> digests_;  // digests of the written files, by path
 };
 
-struct SessionEnds {
+struct SessionResults {
   // The log that each pytest process sends when it exits. The client passes it to
   // PytestController::add_log(), to verify the teardown of that process.
   std::vector<std::string> logs;
@@ -67,9 +67,9 @@ class FileSender {
   void serve(const std::string& address, const std::string& attempt);
   // Asks all workers to end the pytest processes that they keep for this run, which tears down the
   // pytest sessions. Returns the sessions' logs and teardown errors.
-  [[nodiscard]] SessionEnds end_sessions();
+  [[nodiscard]] SessionResults end_sessions();
   // Downloads files from every worker that received the project.
-  void collect(Collector& collector);
+  void collect(ArtifactCollector& collector);
   // Returns the errors that occurred since the last call.
   [[nodiscard]] std::vector<std::string> take_problems();
   // Returns the error if the `list` callback has refused to list the project's files. For example,
@@ -81,7 +81,7 @@ class FileSender {
 
   void serve_one(const std::string& address, const std::string& run);
   [[nodiscard]] Status send(const std::string& address, const std::string& run);
-  [[nodiscard]] Status send_contents(const KeyedStream& worker, const Files& files,
+  [[nodiscard]] Status send_contents(const PskStream& worker, const Files& files,
                                      std::set<std::string> missing);
   [[nodiscard]] Files files();
   // Discards the cached file list `files`, so that the next transfer lists the files again. Does
@@ -92,7 +92,7 @@ class FileSender {
 
   const std::string key_;
   const std::function<Result<Bundle>()> list_;
-  Hangup hangup_;
+  SocketCanceller hangup_;
   std::mutex listing_;  // guards files_; held while the files are listed
   Files files_;
   std::mutex mutex_;  // guards everything below

@@ -69,14 +69,14 @@ class RunFollower {
   void expect_many_results(runner::TaskPosition task);
   // Fetches the state of the workers from the cluster, for the next drain_updates(). A background
   // thread calls this periodically.
-  void poll_workers(Calls& calls);
+  void poll_workers(TaskClient& calls);
   [[nodiscard]] FleetUpdates drain_updates();
 
  private:
   [[nodiscard]] bool has_ended();
   void follow_tasks();
   void follow_workers();
-  void complete(Calls& calls, runner::TaskUpdate& update, const std::string& address);
+  void complete(TaskClient& calls, runner::TaskUpdate& update, const std::string& address);
   void add(std::vector<runner::TaskUpdate> tasks, bool has_ended);
   void fail(const Status& status);
 
@@ -99,7 +99,7 @@ class RunFollower {
 // That cleans up after a client that was killed.
 inline constexpr Duration kAbsenceMax = Duration::seconds(600);
 
-using runner::Machine;
+using runner::ProcessPool;
 using runner::TaskUpdate;
 
 namespace {
@@ -113,7 +113,7 @@ constexpr Duration kForText = Duration::seconds(5);
 // cluster's size limits, such as long result lists. Returns "" if the fetch fails.
 std::string fetch_text(const std::string& address, const std::string& run, const std::string& key,
                        std::string_view name) {
-  const Result<KeyedStream> worker = KeyedStream::connect(address, run, key, kForText);
+  const Result<PskStream> worker = PskStream::connect(address, run, key, kForText);
   const Result<std::string> said =
       worker.ok() ? worker->ask("text " + std::string(name)) : Result<std::string>(worker.status());
   if (said.ok() && said->starts_with(kPieceMark)) {
@@ -175,20 +175,20 @@ bool RunFollower::has_ended() {
 }
 
 void RunFollower::follow_tasks() {
-  Calls calls(options_, [this] { return has_ended(); });
-  const Instant began = Machine::now();
+  TaskClient calls(options_, [this] { return has_ended(); });
+  const Instant began = ProcessPool::now();
   Instant heard_at = began;
   for (uint64_t after = 0; !has_ended();) {
     Result<RunEvents> events = calls.events(run_, after, kWait);
     if (!events.ok()) {
-      const bool may_pass = row_of(events.status().code()).retry != Retry::kNo;
-      if (!may_pass || Machine::now() - heard_at > options_.timeout) {
+      const bool may_pass = row_of(events.status().code()).retry != RetrySafety::kNo;
+      if (!may_pass || ProcessPool::now() - heard_at > options_.timeout) {
         fail(events.status());
         return;
       }
       continue;
     }
-    heard_at = Machine::now();
+    heard_at = ProcessPool::now();
     after = events->last;
     for (size_t at = 0; at < events->tasks.size(); ++at) {
       TaskUpdate& each = events->tasks[at];
@@ -206,7 +206,7 @@ void RunFollower::follow_tasks() {
 
 // The cluster's events do not include a task's output. This function adds it to `update` where it
 // is needed: for failed or flaky tasks, and for tasks whose output encodes several test results.
-void RunFollower::complete(Calls& calls, TaskUpdate& update, const std::string& address) {
+void RunFollower::complete(TaskClient& calls, TaskUpdate& update, const std::string& address) {
   if (update.state != TaskUpdate::State::kEnded || !update.report) {
     return;
   }
@@ -235,7 +235,7 @@ void RunFollower::complete(Calls& calls, TaskUpdate& update, const std::string& 
   }
 }
 
-void RunFollower::poll_workers(Calls& calls) {
+void RunFollower::poll_workers(TaskClient& calls) {
   const std::lock_guard polling(poll_mutex_);
   Result<std::vector<runner::WorkerState>> workers = calls.workers(run_.pool);
   const auto run = calls.info(run_);
@@ -276,14 +276,14 @@ void RunFollower::poll_workers(Calls& calls) {
 void RunFollower::follow_workers() {
   client::Options options = options_;
   options.timeout = Duration::seconds(5);
-  Calls calls(options, [this] { return has_ended(); });
-  const Instant began = Machine::now();
+  TaskClient calls(options, [this] { return has_ended(); });
+  const Instant began = ProcessPool::now();
   Instant renewed_at = began;
   std::unique_lock lock(mutex_);
   while (!ends_) {
     lock.unlock();
     poll_workers(calls);
-    const Instant now = Machine::now();
+    const Instant now = ProcessPool::now();
     // The cluster cancels the run at its deadline, in case this client was killed. Move that
     // deadline to kAbsenceMax from now.
     if (now - renewed_at > kRenewal && calls.limit(run_, now - began + kAbsenceMax).ok()) {
@@ -298,7 +298,7 @@ namespace {
 
 namespace fs = std::filesystem;
 using runner::Event;
-using runner::Machine;
+using runner::ProcessPool;
 
 constexpr size_t kTasksPerCall = 1'000;
 constexpr size_t kBytesPerCall = 4 * 1024 * 1024;
@@ -329,14 +329,14 @@ client::Options with_retry_warning(client::Options options) {
   return options;
 }
 
-class FleetDrive {
+class FleetDriver {
  public:
-  FleetDrive(runner::Tracker& tracker, Terminal& terminal, const FleetOptions& options)
+  FleetDriver(runner::RemoteRunTracker& tracker, Terminal& terminal, const FleetOptions& options)
       : tracker_(tracker),
         options_(options),
         client_(with_fleet_timeouts(options.client)),
         key_(client::new_idempotency_key()),
-        began_(Machine::now()),
+        began_(ProcessPool::now()),
         display_(tracker, terminal, began_),
         wake_(eventfd(0, EFD_CLOEXEC | EFD_NONBLOCK)),
         machine_(machine_options(),
@@ -354,7 +354,7 @@ class FleetDrive {
                                     options_.test.divides, deadline_, options_.test.is_plain},
           signals_, display_);
       if (const std::optional<TestExit> exit = controller_->open()) {
-        return {{*exit, began_, Machine::now() - began_}, "", key_};
+        return {{*exit, began_, ProcessPool::now() - began_}, "", key_};
       }
     }
     describe_run();
@@ -371,7 +371,7 @@ class FleetDrive {
     close_pytest();
     end_workers();
     end_lister();
-    const Instant end = Machine::now();
+    const Instant end = ProcessPool::now();
     if (exit_ != TestExit::kUsage && exit_ != TestExit::kInfrastructure) {
       display_.close(end);
     }
@@ -382,8 +382,8 @@ class FleetDrive {
   }
 
  private:
-  [[nodiscard]] runner::MachineOptions machine_options() const {
-    runner::MachineOptions machine;
+  [[nodiscard]] runner::ProcessPoolOptions machine_options() const {
+    runner::ProcessPoolOptions machine;
     machine.environment = runner::inherited_environment();
     machine.folder = options_.folder;
     machine.signals = &signals_;
@@ -396,7 +396,7 @@ class FleetDrive {
 
   void describe_run() {
     std::error_code error;
-    Shared shared;
+    RunPayload shared;
     shared.folder = fs::current_path(error).string();
     shared.environment = environment_to_send("all");
     shared.marker = marker_.path();
@@ -463,7 +463,7 @@ class FleetDrive {
         cpu_max_ = std::max(cpu_max_, worker.slots);
       }
       const bool has_workers = !workers->empty();
-      (void)tracker_.take_workers(std::move(*workers), Machine::now());
+      (void)tracker_.take_workers(std::move(*workers), ProcessPool::now());
       if (has_workers) {
         return true;
       }
@@ -473,9 +473,9 @@ class FleetDrive {
                        client_.nodes.front() + " --pool " + run_.pool +
                        "\nTo run the tests here: --local\n");
       }
-      machine_.turn(std::min(Machine::now() + Duration::seconds(1), deadline_));
+      machine_.turn(std::min(ProcessPool::now() + Duration::seconds(1), deadline_));
       take_signals();
-      keep_deadline(Machine::now());
+      keep_deadline(ProcessPool::now());
     }
     return false;
   }
@@ -605,7 +605,7 @@ class FleetDrive {
 
   [[nodiscard]] bool is_over() const {
     return has_ended_ || exit_ == TestExit::kUsage || exit_ == TestExit::kInfrastructure ||
-           Machine::now() >= give_up_at_;
+           ProcessPool::now() >= give_up_at_;
   }
 
   // Runs the pytest tasks. Fixture teardown can still fail after a test has passed, so a result is
@@ -640,9 +640,9 @@ class FleetDrive {
 
   void step() {
     const Instant next =
-        lister_ && !has_submitted_all_ ? Machine::now() + kGather : display_.next();
+        lister_ && !has_submitted_all_ ? ProcessPool::now() + kGather : display_.next();
     machine_.turn(std::min({next, display_.next(), deadline_, give_up_at_}));
-    const Instant now = Machine::now();
+    const Instant now = ProcessPool::now();
     submit_found(now);
     std::string text;
     uint64_t count = 0;
@@ -687,7 +687,7 @@ class FleetDrive {
   void take_signals() {
     for (const int number : signals_.drain()) {
       if (exit_ == TestExit::kInterrupted) {
-        give_up_at_ = Machine::now();  // a second signal exits without waiting
+        give_up_at_ = ProcessPool::now();  // a second signal exits without waiting
         continue;
       }
       const size_t running = tracker_.running().size();
@@ -701,13 +701,14 @@ class FleetDrive {
     exit_ = why;
     const bool is_cancelled = may_exist_ && cancel_in_cluster(reason);
     // Do not wait for results if the cluster is unreachable or has not accepted any task.
-    give_up_at_ = Machine::now() + (is_cancelled && next_position_ > 1 ? kForCancel : Duration());
+    give_up_at_ =
+        ProcessPool::now() + (is_cancelled && next_position_ > 1 ? kForCancel : Duration());
   }
 
   bool cancel_in_cluster(const std::string& reason) {
     client::Options options = client_;
     options.timeout = kCancelTimeout;
-    const Status status = Calls(options, runner::Signals::has_any).cancel(run_, reason);
+    const Status status = TaskClient(options, runner::Signals::has_any).cancel(run_, reason);
     if (!status.ok() && status.code() != Code::kNotFound && !runner::Signals::has_any()) {
       display_.print("The cluster does not respond. It will cancel the run itself within " +
                      std::to_string(kAbsenceMax.millis() / 60'000) + " minutes.\n");
@@ -756,9 +757,9 @@ class FleetDrive {
   // after the last test.
   void end_sessions() {
     size_t number = 0;
-    const SessionEnds ends = files_.end_sessions();
+    const SessionResults ends = files_.end_sessions();
     for (const std::string& error : ends.errors) {
-      runner::Report report;
+      runner::AttemptReport report;
       report.outcome = runner::Outcome::kFailed;
       report.message = error.substr(0, error.find('\n'));
       report.output = error.substr(report.message.size());
@@ -779,14 +780,14 @@ class FleetDrive {
     std::string text = follower_->drain_updates().unfit;
     if (!options_.test.collect.empty()) {
       std::error_code error;
-      Collector collector(fs::current_path(error), options_.test.collect);
+      ArtifactCollector collector(fs::current_path(error), options_.test.collect);
       files_.collect(collector);
       for (const std::string& problem : files_.take_problems()) {
         text += problem + "\n";
       }
       text += "Collected " + runner::in_words(collector.count(), "file") + " from the workers.\n";
     }
-    display_.show(Machine::now(), {}, std::move(text));
+    display_.show(ProcessPool::now(), {}, std::move(text));
   }
 
   void close_pytest() {
@@ -797,35 +798,35 @@ class FleetDrive {
     if (controller_->failure()) {
       tracker_.add_result(std::string(runner::kPytestSession), *controller_->failure());
     }
-    display_.show(Machine::now(), tracker_.drain_updates(), "");
+    display_.show(ProcessPool::now(), tracker_.drain_updates(), "");
   }
 
   void end_lister() {
     machine_.quit();
     const bool is_finished = exit_ == TestExit::kPassed;
-    for (const Instant until = Machine::now() + (is_finished ? kForCancel : Duration());
+    for (const Instant until = ProcessPool::now() + (is_finished ? kForCancel : Duration());
          !machine_.is_idle();) {
-      if (Machine::now() >= until) {
+      if (ProcessPool::now() >= until) {
         machine_.signal(SIGKILL);
       }
-      machine_.turn(Machine::now() + kGather);
+      machine_.turn(ProcessPool::now() + kGather);
     }
   }
 
-  runner::Tracker& tracker_;
+  runner::RemoteRunTracker& tracker_;
   const FleetOptions& options_;
   const client::Options client_;
   const std::string key_;
-  const Marker marker_;
+  const SharedFolderProbe marker_;
   const Instant began_;
-  Display display_;
+  ProgressDisplay display_;
   // Declared before the members that start threads, so that those threads inherit its signal mask.
   runner::Signals signals_;
   const runner::Descriptor wake_;
   std::optional<PytestController> controller_;
   std::unique_ptr<PytestLister> lister_;
-  Machine machine_;
-  Calls calls_;
+  ProcessPool machine_;
+  TaskClient calls_;
   NewRun run_;
   std::map<std::string, Duration> times_;
   // The submitted pytest tasks, kept in case their tests must be repeated.
@@ -847,8 +848,9 @@ class FleetDrive {
 
 }  // namespace
 
-FleetRun drive_fleet(runner::Tracker& tracker, Terminal& terminal, const FleetOptions& options) {
-  return FleetDrive(tracker, terminal, options).go();
+FleetRun drive_fleet(runner::RemoteRunTracker& tracker, Terminal& terminal,
+                     const FleetOptions& options) {
+  return FleetDriver(tracker, terminal, options).go();
 }
 
 }  // namespace quorate::worker

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// FleetDrive: runs tests on the workers of a cluster (the "fleet") and shows their progress on the
+// FleetDriver: runs tests on the workers of a cluster (the "fleet") and shows their progress on the
 // terminal.
 //
 // The cluster does the scheduling: it assigns tests to workers, retries them elsewhere and counts
@@ -23,11 +23,11 @@ namespace quorate::worker {
 struct FleetOptions {
   client::Options client;
   const TestOptions& test;
-  const runner::Store& store;
+  const runner::HistoryStore& store;
   std::string folder;  // for temporary files of the run
   // Exactly one of the next two fields is set: `found` is the list of tests to run, and `pytest` is
   // the command with which pytest discovers the tests itself.
-  const runner::Found* found = nullptr;
+  const runner::DiscoveredTests* found = nullptr;
   std::optional<runner::Command> pytest = {};
   Project project = {};
   // The directory of pytest's configuration, if all tests run in a single pytest process.
@@ -35,12 +35,12 @@ struct FleetOptions {
 };
 
 struct FleetRun {
-  Driven driven;
+  DriverResult driven;
   std::string name;  // name of the run in the cluster; empty if it did not start
   std::string key;   // secret key for fetching test output from workers
 };
 
-[[nodiscard]] FleetRun drive_fleet(runner::Tracker& tracker, Terminal& terminal,
+[[nodiscard]] FleetRun drive_fleet(runner::RemoteRunTracker& tracker, Terminal& terminal,
                                    const FleetOptions& options);
 
 }  // namespace quorate::worker

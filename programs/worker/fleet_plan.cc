@@ -11,7 +11,7 @@
 namespace quorate::worker {
 namespace {
 
-using runner::Found;
+using runner::DiscoveredTests;
 using runner::Test;
 using runner::TestId;
 
@@ -42,7 +42,7 @@ std::vector<std::vector<TestId>> group_by_fixtures(const std::vector<Test>& test
 
 class Planner {
  public:
-  Planner(const Found& found, const TestOptions& options, uint32_t cpu_max)
+  Planner(const DiscoveredTests& found, const TestOptions& options, uint32_t cpu_max)
       : found_(found),
         options_(options),
         cpu_max_(std::max(cpu_max, 1U)),
@@ -64,7 +64,7 @@ class Planner {
       const Test& first = found_.tests[groups_[group].front()];
       const bool is_single = groups_[group].size() == 1;
       if (is_single && !first.refusal.empty()) {
-        runner::Report report;
+        runner::AttemptReport report;
         report.outcome = first.is_disabled ? runner::Outcome::kSkipped : runner::Outcome::kFailed;
         report.message = first.refusal;
         plan.refused.emplace_back(first.name, std::move(report));
@@ -242,7 +242,7 @@ class Planner {
     return task;
   }
 
-  const Found& found_;
+  const DiscoveredTests& found_;
   const TestOptions& options_;
   const uint32_t cpu_max_;
   const std::vector<std::vector<TestId>> groups_;
@@ -251,7 +251,7 @@ class Planner {
 
 }  // namespace
 
-FleetPlan plan_tasks(const Found& found, const TestOptions& options, uint32_t cpu_max) {
+FleetPlan plan_tasks(const DiscoveredTests& found, const TestOptions& options, uint32_t cpu_max) {
   return Planner(found, options, cpu_max).plan();
 }
 

@@ -26,12 +26,12 @@ struct FleetTask {
 struct FleetPlan {
   std::vector<FleetTask> tasks;  // in dependency order
   // Tests that cannot run anywhere, such as disabled ones.
-  std::vector<std::pair<std::string, runner::Report>> refused;
+  std::vector<std::pair<std::string, runner::AttemptReport>> refused;
 };
 
 // Returns the tasks for the tests in `found`. `cpu_max` is the CPU count of the largest worker. No
 // task requests more CPUs than that, because no worker could run it.
-[[nodiscard]] FleetPlan plan_tasks(const runner::Found& found, const TestOptions& options,
+[[nodiscard]] FleetPlan plan_tasks(const runner::DiscoveredTests& found, const TestOptions& options,
                                    uint32_t cpu_max);
 
 // Returns one task per test of a pytest file. groups[i] is the xdist_group marker of tests[i], or

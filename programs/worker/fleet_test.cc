@@ -29,7 +29,7 @@ std::string described(const FleetPlan& plan) {
 }
 
 TEST(fleet_plan, tests_come_after_those_that_they_depend_on) {
-  runner::Found found;
+  runner::DiscoveredTests found;
   found.tests = {test_of("a"), test_of("b"), test_of("c"), test_of("off")};
   found.tests[0].after = {2, 3};
   found.tests[3].refusal = "disabled";
@@ -41,7 +41,7 @@ TEST(fleet_plan, tests_come_after_those_that_they_depend_on) {
 }
 
 TEST(fleet_plan, tests_that_share_a_fixture_are_one_task) {
-  runner::Found found;
+  runner::DiscoveredTests found;
   found.tests = {test_of("setup"), test_of("alone"), test_of("uses"), test_of("cleanup")};
   found.tests[2].needs = {0};
   found.tests[2].locks = {"db"};
@@ -62,18 +62,18 @@ TEST(fleet_plan, tests_that_share_a_fixture_are_one_task) {
 }
 
 TEST(fleet_plan, no_test_needs_more_than_the_largest_worker_has) {
-  runner::Found found;
+  runner::DiscoveredTests found;
   found.tests = {test_of("a")};
   found.tests[0].slots = 64;
   EXPECT_EQ(plan_tasks(found, {}, 8).tasks[0].task.cpu, 8U);
 }
 
-using verbs::ProofPage;
+using verbs::AuditPage;
 using verbs::Sequence;
 using verbs::TaskNumber;
 using verbs::Verdict;
 
-ProofPage good_audit() {
+AuditPage good_audit() {
   return {verbs::RunState::kEnded,
           2,
           2,
@@ -95,16 +95,16 @@ TEST(audit, a_consistent_run_passes_and_a_stale_or_duplicate_result_is_reported)
 }
 
 TEST(audit, finds_lost_and_doubled_tasks) {
-  ProofPage lost = good_audit();
+  AuditPage lost = good_audit();
   lost.tasks.pop_back();
   EXPECT_FALSE(check_audit(lost, {}).empty());
-  ProofPage doubled = good_audit();
+  AuditPage doubled = good_audit();
   doubled.tasks[1].task = TaskNumber(1);
   EXPECT_FALSE(check_audit(doubled, {}).empty());
-  ProofPage open = good_audit();
+  AuditPage open = good_audit();
   open.tasks[1].verdict = Verdict::kNone;
   EXPECT_FALSE(check_audit(open, {}).empty());
-  ProofPage counters = good_audit();
+  AuditPage counters = good_audit();
   counters.ended = 3;
   EXPECT_FALSE(check_audit(counters, {}).empty());
 }

@@ -67,7 +67,7 @@ bool show(const fs::path& entry, const fs::path& copy) {
 // Bind-mounts place.contents at place.path. If that path does not exist, we may lack the permission
 // to create it. The workaround is to mount a writable tmpfs over the nearest existing parent
 // directory, with that directory's entries bind-mounted into it, and to create the path there.
-bool cover(const Place& place, const std::string& scratch) {
+bool cover(const MountPoint& place, const std::string& scratch) {
   std::error_code error;
   if (fs::is_directory(place.path, error)) {
     return show_at(place.contents, place.path);
@@ -109,7 +109,7 @@ Status not_shown(int error) {
 // Creates the namespaces in which tasks see the run's files at the client's paths. A child process
 // creates the namespaces and the mounts. The child must stay alive until this process has opened
 // the namespaces through /proc, so it blocks on the `lifeline` pipe.
-Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& places,
+Result<std::vector<runner::Descriptor>> make_view(const std::vector<MountPoint>& places,
                                                   const std::string& scratch) {
   Result<runner::Pipe> result = runner::make_pipe();
   RETURN_IF_ERROR(result);
@@ -164,9 +164,9 @@ Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& plac
   return namespaces;
 }
 
-std::string own_path(const std::vector<Place>& places, const std::string& path) {
+std::string own_path(const std::vector<MountPoint>& places, const std::string& path) {
   const std::string normal = fs::path(path).lexically_normal();
-  for (const Place& place : places) {
+  for (const MountPoint& place : places) {
     if (normal == place.path || normal.starts_with(place.path + "/")) {
       return place.contents + normal.substr(place.path.size());
     }
@@ -189,7 +189,7 @@ std::vector<std::string> words_to_enter(const std::vector<runner::Descriptor>& n
 namespace {
 
 namespace fs = std::filesystem;
-using runner::Machine;
+using runner::ProcessPool;
 
 constexpr Duration kUnusedTimeMax = Duration::seconds(600);
 constexpr int kChangesMax = 20;
@@ -219,7 +219,7 @@ Status nobody_waits() { return wrong("no task of this run is waiting for files")
 
 }  // namespace
 
-Inputs::Inputs(std::string folder, uint64_t bytes_max)
+UploadedInputs::UploadedInputs(std::string folder, uint64_t bytes_max)
     : contents_(folder + "/contents"), trees_(folder + "/runs"), bytes_max_(bytes_max) {
   std::error_code error;
   // Remove the copies that an earlier worker process left behind; its tasks no longer run.
@@ -229,13 +229,13 @@ Inputs::Inputs(std::string folder, uint64_t bytes_max)
   remove_oldest(contents_, bytes_max_);
 }
 
-std::string Inputs::path_of(std::string_view digest) const {
+std::string UploadedInputs::path_of(std::string_view digest) const {
   return contents_ + "/" + std::string(digest);
 }
 
-Inputs::Found Inputs::find(const std::string& run, const std::string& key) {
+UploadedInputs::LookupResult UploadedInputs::find(const std::string& run, const std::string& key) {
   const std::lock_guard lock(mutex_);
-  const Instant now = Machine::now();
+  const Instant now = ProcessPool::now();
   const auto [place, is_new] = runs_.try_emplace(run);
   Run& found = place->second;
   // Run numbers are unique only within a cluster. If the secret key differs, the stored files
@@ -250,24 +250,24 @@ Inputs::Found Inputs::find(const std::string& run, const std::string& key) {
     found.heard_at = now;
   }
   found.used_at = now;
-  Found result = {found.state,          found.error,  {},
-                  now - found.heard_at, found.places, found.is_set_up};
+  LookupResult result = {found.state,          found.error,  {},
+                         now - found.heard_at, found.places, found.is_set_up};
   if (found.state == State::kReady) {
     result.words = words_to_enter(found.namespaces);
   }
   return result;
 }
 
-void Inputs::confirm_setup(const std::string& run) {
+void UploadedInputs::confirm_setup(const std::string& run) {
   const std::lock_guard lock(mutex_);
   if (const auto found = runs_.find(run); found != runs_.end()) {
     found->second.is_set_up = true;
   }
 }
 
-void Inputs::forget_unused(const std::set<std::string>& busy) {
+void UploadedInputs::forget_unused(const std::set<std::string>& busy) {
   const std::lock_guard lock(mutex_);
-  const Instant now = Machine::now();
+  const Instant now = ProcessPool::now();
   for (auto at = runs_.begin(); at != runs_.end();) {
     if (busy.contains(at->first)) {
       at->second.used_at = now;
@@ -282,7 +282,7 @@ void Inputs::forget_unused(const std::set<std::string>& busy) {
   }
 }
 
-std::string Inputs::key_of(const std::string& run) const {
+std::string UploadedInputs::key_of(const std::string& run) const {
   const std::lock_guard lock(mutex_);
   const auto found = runs_.find(run);
   if (found == runs_.end()) {
@@ -294,7 +294,7 @@ std::string Inputs::key_of(const std::string& run) const {
 // Returns true if the cache has an intact file with this digest. Cached files are not fsynced, so a
 // power failure may truncate them. Each file is therefore hashed again when it is first used after
 // a restart.
-bool Inputs::has_contents(const std::string& digest) {
+bool UploadedInputs::has_contents(const std::string& digest) {
   if (verified_.contains(digest)) {
     std::error_code error;
     return fs::exists(path_of(digest), error);
@@ -309,18 +309,18 @@ bool Inputs::has_contents(const std::string& digest) {
   return true;
 }
 
-bool Inputs::is_wanted(const std::string& run) {
+bool UploadedInputs::is_wanted(const std::string& run) {
   const std::lock_guard lock(mutex_);
   const auto found = runs_.find(run);
   if (found == runs_.end()) {
     return false;
   }
-  found->second.used_at = Machine::now();
+  found->second.used_at = ProcessPool::now();
   return found->second.state == State::kMissing;
 }
 
-Result<Bundle> Inputs::find_made(const std::string& run, const std::string& folder,
-                                 const std::vector<std::string>& globs) const {
+Result<Bundle> UploadedInputs::find_made(const std::string& run, const std::string& folder,
+                                         const std::vector<std::string>& globs) const {
   std::unique_lock lock(mutex_);
   const auto found = runs_.find(run);
   if (found == runs_.end() || !found->second.sent) {
@@ -346,7 +346,8 @@ Result<Bundle> Inputs::find_made(const std::string& run, const std::string& fold
   return made;
 }
 
-std::string Inputs::read(const std::string& run, const std::string& path, uint64_t offset) const {
+std::string UploadedInputs::read(const std::string& run, const std::string& path,
+                                 uint64_t offset) const {
   std::unique_lock lock(mutex_);
   const auto found = runs_.find(run);
   std::string own;
@@ -366,17 +367,18 @@ std::string Inputs::read(const std::string& run, const std::string& path, uint64
 
 // Records that the run's client has just sent something, which restarts the upload timeout. Returns
 // false if the run is unknown or is not waiting for files.
-bool Inputs::hear(const std::string& name) {
+bool UploadedInputs::hear(const std::string& name) {
   const std::lock_guard lock(mutex_);
   const auto found = runs_.find(name);
   if (found == runs_.end() || found->second.state != State::kMissing) {
     return false;
   }
-  found->second.heard_at = Machine::now();
+  found->second.heard_at = ProcessPool::now();
   return true;
 }
 
-Result<std::vector<std::string>> Inputs::take_list(const std::string& name, std::string_view text) {
+Result<std::vector<std::string>> UploadedInputs::take_list(const std::string& name,
+                                                           std::string_view text) {
   Result<Bundle> bundle = read_bundle(text);
   RETURN_IF_ERROR(bundle);
   const std::lock_guard lock(receiving_);
@@ -408,10 +410,10 @@ Result<std::vector<std::string>> Inputs::take_list(const std::string& name, std:
   return missing;
 }
 
-Status Inputs::take_contents(const std::string& name, std::string_view pieces) {
+Status UploadedInputs::take_contents(const std::string& name, std::string_view pieces) {
   const std::lock_guard lock(receiving_);
   while (!pieces.empty()) {
-    Piece piece;
+    FileChunk piece;
     if (!hear(name) || !uploads_.contains(name)) {
       return nobody_waits();
     }
@@ -427,7 +429,7 @@ Status Inputs::take_contents(const std::string& name, std::string_view pieces) {
   return Status::success();
 }
 
-Status Inputs::store_piece(const std::string& name, const Piece& piece) {
+Status UploadedInputs::store_piece(const std::string& name, const FileChunk& piece) {
   std::map<std::string, uint64_t>& all = uploads_[name].missing;
   const auto missing = all.find(std::string(piece.digest));
   if (missing == all.end()) {
@@ -459,7 +461,7 @@ Status Inputs::store_piece(const std::string& name, const Piece& piece) {
 // Rejects an uploaded file that does not match its digest because it changed on the client. The
 // client then uploads it again. After kChangesMax mismatches the upload fails for good, so that
 // tasks do not wait forever for a file that keeps changing.
-Status Inputs::refuse_changed(const std::string& name, std::string_view digest) {
+Status UploadedInputs::refuse_changed(const std::string& name, std::string_view digest) {
   const std::vector<BundleFile>& files = uploads_[name].bundle.files;
   const auto file = std::find_if(files.begin(), files.end(),
                                  [&](const auto& each) { return each.digest == digest; });
@@ -480,9 +482,9 @@ Status Inputs::refuse_changed(const std::string& name, std::string_view digest) 
 // Copies the run's files from the cache into its own directory tree, and creates the mount
 // namespace in which they appear at the client's paths.
 // REQUIRES: receiving_ is held, and all contents are in the cache.
-void Inputs::finish(const std::string& name, const Bundle& bundle) {
+void UploadedInputs::finish(const std::string& name, const Bundle& bundle) {
   const Status copied = copy_files(name, bundle);
-  std::vector<Place> places;
+  std::vector<MountPoint> places;
   for (size_t at = 0; at < bundle.roots.size(); ++at) {
     places.push_back({bundle.roots[at], tree_of(name) + "/" + std::to_string(at)});
   }
@@ -508,7 +510,8 @@ void Inputs::finish(const std::string& name, const Bundle& bundle) {
   set_view(name, std::move(view));
 }
 
-void Inputs::set_view(const std::string& name, Result<std::vector<runner::Descriptor>> view) {
+void UploadedInputs::set_view(const std::string& name,
+                              Result<std::vector<runner::Descriptor>> view) {
   const std::lock_guard lock(mutex_);
   const auto run = runs_.find(name);
   if (run != runs_.end()) {
@@ -522,7 +525,7 @@ void Inputs::set_view(const std::string& name, Result<std::vector<runner::Descri
   }
 }
 
-Status Inputs::copy_files(const std::string& name, const Bundle& bundle) const {
+Status UploadedInputs::copy_files(const std::string& name, const Bundle& bundle) const {
   std::error_code error;
   for (size_t at = 0; at < bundle.roots.size() && !error; ++at) {
     fs::create_directories(tree_of(name) + "/" + std::to_string(at), error);

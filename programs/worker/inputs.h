@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Inputs: the files that clients have uploaded for their runs (see programs/worker/bundle.h).
+// UploadedInputs: the files that clients have uploaded for their runs (see
+// programs/worker/bundle.h).
 //
 // Contents are cached by their SHA-256 for later runs. Each run gets its own copy, because tests
 // write into their directories. A mount namespace makes the copy appear at the same path as on the
@@ -25,7 +26,7 @@
 namespace quorate::worker {
 
 // A directory to mount in a "view": a private mount namespace for the processes of one test run.
-struct Place {
+struct MountPoint {
   std::string path;      // mount point in the view; need not exist
   std::string contents;  // the real directory
 };
@@ -34,38 +35,38 @@ struct Place {
 // its user namespace (if one was needed) and its mount namespace, in the order in which a process
 // must enter them. The namespaces exist as long as a descriptor or a process refers to them.
 // `scratch` is an unused path prefix for temporary mount points.
-[[nodiscard]] Result<std::vector<runner::Descriptor>> make_view(const std::vector<Place>& places,
-                                                                const std::string& scratch);
+[[nodiscard]] Result<std::vector<runner::Descriptor>> make_view(
+    const std::vector<MountPoint>& places, const std::string& scratch);
 
 // Translates an absolute path as tests see it, inside the mount namespace with `places`, to the
 // path of the same file as the worker process sees it.
-[[nodiscard]] std::string own_path(const std::vector<Place>& places, const std::string& path);
+[[nodiscard]] std::string own_path(const std::vector<MountPoint>& places, const std::string& path);
 
 // Returns the start of an nsenter command line that runs a command inside `namespaces`. The caller
 // must append the working directory and then the command.
 [[nodiscard]] std::vector<std::string> words_to_enter(
     const std::vector<runner::Descriptor>& namespaces);
 
-class Inputs {
+class UploadedInputs {
  public:
   // `bytes_max` limits the size of the content cache.
-  Inputs(std::string folder, uint64_t bytes_max);
+  UploadedInputs(std::string folder, uint64_t bytes_max);
 
   enum class State : uint8_t { kMissing, kReady, kFailed };
-  struct Found {
+  struct LookupResult {
     State state = State::kMissing;
     std::string error = {};
     // The nsenter command prefix that runs a command in the mount namespace with these files (see
     // words_to_enter()). It is valid until forget_unused() removes the run.
     std::vector<std::string> words = {};
     Duration silence = {};  // time since the last message from the client
-    std::vector<Place> places = {};
+    std::vector<MountPoint> places = {};
     bool is_set_up = false;
   };
   // Returns the state of the files of test run number `run`. The first call registers the run and
   // its secret `key`; uploads are rejected before that. If `key` differs from the registered key,
   // the stored files belong to another cluster's run with the same number, and are discarded.
-  [[nodiscard]] Found find(const std::string& run, const std::string& key);
+  [[nodiscard]] LookupResult find(const std::string& run, const std::string& key);
   // Records that the project's setup command (such as `npm ci`) has succeeded in this run's copy of
   // the files, so that it does not run again for later tasks.
   void confirm_setup(const std::string& run);
@@ -101,7 +102,7 @@ class Inputs {
     int changes = 0;  // how often an uploaded file did not match its digest
     Instant heard_at = {};
     Instant used_at = {};
-    std::vector<Place> places = {};
+    std::vector<MountPoint> places = {};
     std::shared_ptr<const Bundle> sent = {};
     bool is_set_up = false;
   };
@@ -115,7 +116,7 @@ class Inputs {
   [[nodiscard]] bool has_contents(const std::string& digest);
   [[nodiscard]] std::string tree_of(const std::string& run) const { return trees_ + "/" + run; }
   [[nodiscard]] bool hear(const std::string& run);
-  [[nodiscard]] Status store_piece(const std::string& run, const Piece& piece);
+  [[nodiscard]] Status store_piece(const std::string& run, const FileChunk& piece);
   [[nodiscard]] Status refuse_changed(const std::string& name, std::string_view digest);
   void finish(const std::string& name, const Bundle& bundle);
   // Stores the namespaces in which the run's files are mounted, and marks the files as ready. If

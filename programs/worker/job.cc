@@ -11,12 +11,12 @@
 
 namespace quorate::worker {
 
+using runner::AttemptReport;
+using runner::LedgerRecord;
 using runner::Outcome;
-using runner::Record;
-using runner::Report;
 using runner::Test;
 
-Job::Job(const Shared& shared, std::vector<Lease> leases,
+Job::Job(const RunPayload& shared, std::vector<Lease> leases,
          const std::vector<std::string>& environment)
     : shared_(shared), environment_(environment), batch_(runner::batch_of(leases.front().attempt)) {
   for (Lease& lease : leases) {
@@ -154,7 +154,7 @@ runner::RunOptions Job::run_options() const {
   options.keeps_output = !shared_.drops_output_of_successes;
   const Task& first = tasks_.front();
   options.slots = std::max(1U, first.payload.slots);
-  options.families = runner::Families::kWhole;
+  options.families = runner::FamilySplitting::kWhole;
   options.retries = first.payload.retries;
   options.pytest.words = shared_.pytest;
   options.pytest.time_limit = std::max(first.lease.time_limit, shared_.pytest_time_limit);
@@ -197,13 +197,13 @@ runner::Command Job::command_of(const Task& task) const {
 }
 
 void Job::add_all() {
-  std::map<std::string, runner::FilePart> files;
+  std::map<std::string, runner::FileShard> files;
   for (Task& task : tasks_) {
     if (!task.error.empty()) {
       continue;
     }
     if (!task.payload.file.empty()) {
-      runner::FilePart& file = files[task.payload.file];
+      runner::FileShard& file = files[task.payload.file];
       file.file = task.payload.file;
       file.tests = 1;
       if (!task.payload.test.empty()) {
@@ -291,14 +291,14 @@ std::vector<TaskResult> Job::take_results(Instant now, uint64_t output_size) {
   return results;
 }
 
-const Record* Job::record_of(const Task& task) const {
-  const std::vector<Record>& records = run_->ledger().records();
+const LedgerRecord* Job::record_of(const Task& task) const {
+  const std::vector<LedgerRecord>& records = run_->ledger().records();
   if (task.record) {
     return &records[*task.record];
   }
-  const auto found = std::find_if(records.begin(), records.end(), [&task](const Record& record) {
-    return record.name == task.payload.test;
-  });
+  const auto found = std::find_if(
+      records.begin(), records.end(),
+      [&task](const LedgerRecord& record) { return record.name == task.payload.test; });
   if (found == records.end()) {
     return nullptr;
   }
@@ -321,7 +321,7 @@ std::optional<TaskResult> Job::result_of(const Task& task, Instant now) const {
     }
     return whole_result(task, now);
   }
-  const Record* const record = record_of(task);
+  const LedgerRecord* const record = record_of(task);
   if (record != nullptr && record->is_done) {
     return single_result(task, record->report());
   }
@@ -329,8 +329,8 @@ std::optional<TaskResult> Job::result_of(const Task& task, Instant now) const {
     return std::nullopt;
   }
   // The test has no result. If pytest could not start or import the file, report that error.
-  Report report = runner::failure("pytest did not find this test on the worker");
-  for (const Record& other : run_->ledger().records()) {
+  AttemptReport report = runner::failure("pytest did not find this test on the worker");
+  for (const LedgerRecord& other : run_->ledger().records()) {
     if (other.name == task.payload.file && other.has_failed()) {
       report.message += ": " + other.report().message;
       report.output = other.report().output;
@@ -339,7 +339,7 @@ std::optional<TaskResult> Job::result_of(const Task& task, Instant now) const {
   return single_result(task, report);
 }
 
-TaskResult Job::single_result(const Task& task, const Report& report) const {
+TaskResult Job::single_result(const Task& task, const AttemptReport& report) const {
   TaskResult result;
   result.attempt = task.lease.attempt;
   result.outcome = report.outcome;
@@ -353,10 +353,10 @@ TaskResult Job::single_result(const Task& task, const Report& report) const {
 // Builds the result of a task with several tests. It passes only if all of them pass; the
 // individual records are encoded in the output.
 TaskResult Job::whole_result(const Task& task, Instant now) const {
-  std::vector<Record> records = run_->ledger().records();
+  std::vector<LedgerRecord> records = run_->ledger().records();
   size_t failed = 0;
-  Report report;
-  for (Record& record : records) {
+  AttemptReport report;
+  for (LedgerRecord& record : records) {
     if (record.has_failed() && ++failed == 1) {
       report = record.report();
       report.message = record.name + ": " + report.message;
@@ -372,9 +372,9 @@ TaskResult Job::whole_result(const Task& task, Instant now) const {
   }
   // One invocation of a tool such as `go test` (a "suite") passes even if it finds no tests. The
   // client checks separately that the run as a whole has at least one test.
-  const runner::Conclusion conclusion = runner::conclude(*run_);
-  const bool has_passed = conclusion == runner::Conclusion::kPassed ||
-                          (conclusion == runner::Conclusion::kEmpty && run_->has_suites());
+  const runner::RunVerdict conclusion = runner::conclude(*run_);
+  const bool has_passed = conclusion == runner::RunVerdict::kPassed ||
+                          (conclusion == runner::RunVerdict::kEmpty && run_->has_suites());
   if (!has_passed && failed == 0) {
     report.message = "the worker did not find all of this task's tests";
   }

@@ -30,7 +30,8 @@ class Job {
  public:
   // `environment` is added to the environment of each process.
   // REQUIRES: `leases` is not empty.
-  Job(const Shared& shared, std::vector<Lease> leases, const std::vector<std::string>& environment);
+  Job(const RunPayload& shared, std::vector<Lease> leases,
+      const std::vector<std::string>& environment);
 
   // Returns nullopt if no process can start now.
   [[nodiscard]] std::optional<runner::Process> next_process();
@@ -48,7 +49,7 @@ class Job {
   // Returns an error report if this machine turned out to be unable to run the tests, for example
   // because pytest does not start. The caller then calls give_up(), which returns the unfinished
   // attempts so that other workers can run them.
-  [[nodiscard]] const std::optional<runner::Report>& defect() const { return defect_; }
+  [[nodiscard]] const std::optional<runner::AttemptReport>& defect() const { return defect_; }
   [[nodiscard]] std::vector<std::string> give_up();
   // Fails all tasks of the job with the message `why`.
   void refuse(const std::string& why);
@@ -60,7 +61,7 @@ class Job {
   // Returns the job's ID, which consists of the run number and the lease token, such as "3-4711".
   [[nodiscard]] const std::string& batch() const { return batch_; }
   [[nodiscard]] std::string run_number() const { return batch_.substr(0, batch_.find('-')); }
-  [[nodiscard]] const Shared& shared() const { return shared_; }
+  [[nodiscard]] const RunPayload& shared() const { return shared_; }
   [[nodiscard]] bool separates_errors() const;
   [[nodiscard]] const std::vector<runner::ResourceGroup>& resources() const;
 
@@ -83,22 +84,23 @@ class Job {
   void add_all();
   void add_test(Task& task);
   void add_group(const Task& task);
-  [[nodiscard]] const runner::Record* record_of(const Task& task) const;
+  [[nodiscard]] const runner::LedgerRecord* record_of(const Task& task) const;
   [[nodiscard]] std::optional<TaskResult> result_of(const Task& task, Instant now) const;
   [[nodiscard]] TaskResult whole_result(const Task& task, Instant now) const;
-  [[nodiscard]] TaskResult single_result(const Task& task, const runner::Report& report) const;
+  [[nodiscard]] TaskResult single_result(const Task& task,
+                                         const runner::AttemptReport& report) const;
 
-  const Shared shared_;
+  const RunPayload shared_;
   const std::vector<std::string> environment_;
   const std::string batch_;
   std::vector<Task> tasks_;
-  std::optional<runner::Report> defect_;
+  std::optional<runner::AttemptReport> defect_;
   Instant began_;
 
   // The next three fields are used only if the job is a single command.
   std::optional<runner::Process> command_;  // reset when the process starts
   bool is_running_ = false;
-  std::optional<runner::Report> report_;  // final once the process has exited
+  std::optional<runner::AttemptReport> report_;  // final once the process has exited
 
   // A job that is a single command does not use the next two fields. `programs_` lists the job's
   // GoogleTest programs.

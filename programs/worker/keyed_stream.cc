@@ -72,16 +72,16 @@ void set_socket_timeout(int socket, Duration timeout) {
 }
 
 // A connected socket. While `hangup` is held, another thread can abort blocking calls on the socket
-// (see Hangup).
-struct Connected {
+// (see SocketCanceller).
+struct ConnectedSocket {
   runner::Descriptor socket;
   std::shared_ptr<void> hangup;
 };
 
 // `address` is host:port, with an IPv6 address in brackets. `announce` receives each socket before
 // connect() blocks, so that another thread can abort the attempt.
-Result<Connected> connect_to(const std::string& address, Duration timeout,
-                             const std::function<std::shared_ptr<void>(int)>& announce) {
+Result<ConnectedSocket> connect_to(const std::string& address, Duration timeout,
+                                   const std::function<std::shared_ptr<void>(int)>& announce) {
   const size_t colon = std::min(address.rfind(':'), address.size());
   std::string host = address.substr(0, colon);
   if (host.starts_with("[") && host.ends_with("]")) {
@@ -102,7 +102,7 @@ Result<Connected> connect_to(const std::string& address, Duration timeout,
     set_socket_timeout(made.get(), timeout);
     std::shared_ptr<void> hangup = announce(made.get());
     if (connect(made.get(), each->ai_addr, each->ai_addrlen) == 0) {
-      return Connected{std::move(made), std::move(hangup)};
+      return ConnectedSocket{std::move(made), std::move(hangup)};
     }
     error = errno;
   }
@@ -115,12 +115,12 @@ std::string run_of(std::string_view attempt) {
   return std::string(attempt.substr(0, attempt.find('-')));
 }
 
-KeyedStream::KeyedStream(runner::Descriptor socket, SSL_CTX* context)
+PskStream::PskStream(runner::Descriptor socket, SSL_CTX* context)
     : socket_(std::move(socket)), tls_(SSL_new(context)) {
   SSL_set_fd(tls_.get(), socket_.get());
 }
 
-void Hangup::hang_up() {
+void SocketCanceller::hang_up() {
   const std::lock_guard lock(mutex_);
   has_ended_ = true;
   for (const int socket : sockets_) {
@@ -128,7 +128,7 @@ void Hangup::hang_up() {
   }
 }
 
-std::shared_ptr<void> Hangup::add(int socket) {
+std::shared_ptr<void> SocketCanceller::add(int socket) {
   const std::lock_guard lock(mutex_);
   sockets_.insert(socket);
   if (has_ended_) {
@@ -140,9 +140,10 @@ std::shared_ptr<void> Hangup::add(int socket) {
           }};
 }
 
-Result<KeyedStream> KeyedStream::connect(const std::string& address, const std::string& run,
-                                         const std::string& key, Duration timeout, Hangup* hangup) {
-  Result<Connected> made = connect_to(address, timeout, [hangup](int socket) {
+Result<PskStream> PskStream::connect(const std::string& address, const std::string& run,
+                                     const std::string& key, Duration timeout,
+                                     SocketCanceller* hangup) {
+  Result<ConnectedSocket> made = connect_to(address, timeout, [hangup](int socket) {
     return hangup == nullptr ? nullptr : hangup->add(socket);
   });
   RETURN_IF_ERROR(made);
@@ -151,7 +152,7 @@ Result<KeyedStream> KeyedStream::connect(const std::string& address, const std::
   // Verification is on but no CA is loaded, so any certificate is rejected. A server can therefore
   // authenticate only with the pre-shared key.
   SSL_CTX_set_verify(context.get(), SSL_VERIFY_PEER, nullptr);
-  KeyedStream stream(std::move(made->socket), context.get());
+  PskStream stream(std::move(made->socket), context.get());
   stream.hangup_ = std::move(made->hangup);
   Handshake own = {run, key};
   SSL_set_app_data(stream.tls_.get(), &own);
@@ -163,13 +164,13 @@ Result<KeyedStream> KeyedStream::connect(const std::string& address, const std::
   return stream;
 }
 
-KeyedServer::KeyedServer(std::function<std::string(const std::string&)> find_key)
+PskServer::PskServer(std::function<std::string(const std::string&)> find_key)
     : find_key_(std::move(find_key)), context_(make_context(TLS_server_method())) {
   SSL_CTX_set_psk_server_callback(context_.get(), ask_for_key);
 }
 
-Result<KeyedStream> KeyedServer::accept(runner::Descriptor socket) const {
-  KeyedStream stream(std::move(socket), context_.get());
+Result<PskStream> PskServer::accept(runner::Descriptor socket) const {
+  PskStream stream(std::move(socket), context_.get());
   Handshake own = {.run = {}, .key = {}, .find = &find_key_};
   SSL_set_app_data(stream.tls_.get(), &own);
   if (SSL_accept(stream.tls_.get()) != 1) {
@@ -180,7 +181,7 @@ Result<KeyedStream> KeyedServer::accept(runner::Descriptor socket) const {
   return stream;
 }
 
-bool KeyedStream::send(std::string_view message) const {
+bool PskStream::send(std::string_view message) const {
   std::string bytes;
   for (unsigned shift = 0; shift < 32; shift += 8) {
     bytes += static_cast<char>((message.size() >> shift) & 0xFFU);
@@ -189,7 +190,7 @@ bool KeyedStream::send(std::string_view message) const {
   return SSL_write(tls_.get(), bytes.data(), static_cast<int>(bytes.size())) > 0;
 }
 
-Result<std::string> KeyedStream::receive() const {
+Result<std::string> PskStream::receive() const {
   std::array<char, kSizeBytes> head = {};
   RETURN_IF_ERROR(read(head.data(), head.size()));
   size_t size = 0;
@@ -204,7 +205,7 @@ Result<std::string> KeyedStream::receive() const {
   return message;
 }
 
-Result<std::string> KeyedStream::ask(std::string_view request) const {
+Result<std::string> PskStream::ask(std::string_view request) const {
   constexpr std::string_view kRefused = "error ";
   if (!send(request)) {
     return Status(Code::kUnavailable, "the connection was lost");
@@ -216,7 +217,7 @@ Result<std::string> KeyedStream::ask(std::string_view request) const {
   return response;
 }
 
-Status KeyedStream::read(char* bytes, size_t size) const {
+Status PskStream::read(char* bytes, size_t size) const {
   while (size > 0) {
     errno = 0;
     const int count = SSL_read(tls_.get(), bytes, static_cast<int>(size));
@@ -232,7 +233,7 @@ Status KeyedStream::read(char* bytes, size_t size) const {
   return Status::success();
 }
 
-bool KeyedStream::has_gone() const {
+bool PskStream::has_gone() const {
   // The caller guarantees that the peer has no more messages to send, so readable data can only be
   // TLS's close_notify alert. Both data and end of file therefore mean that the peer has closed the
   // connection.

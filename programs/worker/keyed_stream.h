@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// KeyedStream: a direct connection between a worker and the client of a run. It uses TLS 1.3 with
+// PskStream: a direct connection between a worker and the client of a run. It uses TLS 1.3 with
 // the run's key, which both sides know, as a pre-shared key. No certificates are needed, and a peer
 // without the key cannot connect.
 //
@@ -41,14 +41,14 @@ namespace quorate::worker {
 inline constexpr std::string_view kPieceMark = "ok ";
 inline constexpr std::string_view kDefectText = "defect";
 
-// Hangup: lets one thread abort the blocking socket calls of other threads.
-class Hangup {
+// Lets one thread abort the blocking socket calls of other threads.
+class SocketCanceller {
  public:
   // Shuts down all current and future connections that use this object.
   void hang_up();
 
  private:
-  friend class KeyedStream;
+  friend class PskStream;
   // Registers a socket for hang_up() to shut down, until the returned handle is destroyed.
   [[nodiscard]] std::shared_ptr<void> add(int socket);
 
@@ -57,14 +57,14 @@ class Hangup {
   bool has_ended_ = false;
 };
 
-class KeyedStream {
+class PskStream {
  public:
   // Connects to the worker at `address` (host:port). The run number `run` is sent as the PSK
   // identity, by which the worker looks up its copy of `key`. Each blocking call fails after
   // `timeout`, or when another thread calls hangup->hang_up(). `hangup` must outlive the stream.
-  [[nodiscard]] static Result<KeyedStream> connect(const std::string& address,
-                                                   const std::string& run, const std::string& key,
-                                                   Duration timeout, Hangup* hangup = nullptr);
+  [[nodiscard]] static Result<PskStream> connect(const std::string& address, const std::string& run,
+                                                 const std::string& key, Duration timeout,
+                                                 SocketCanceller* hangup = nullptr);
   // Returns false if the connection is lost.
   [[nodiscard]] bool send(std::string_view message) const;
   // Returns kUnavailable if the connection is closed, and kTimeout if nothing arrives in time.
@@ -77,27 +77,27 @@ class KeyedStream {
   [[nodiscard]] const std::string& run() const { return run_; }
 
  private:
-  friend class KeyedServer;
-  struct Free {
+  friend class PskServer;
+  struct SslDeleter {
     void operator()(SSL* tls) const { SSL_free(tls); }
   };
-  KeyedStream(runner::Descriptor socket, SSL_CTX* context);
+  PskStream(runner::Descriptor socket, SSL_CTX* context);
   [[nodiscard]] Status read(char* bytes, size_t size) const;
 
   std::string run_;
   runner::Descriptor socket_;
-  // Registers socket_ with a Hangup. Declared after socket_ so that it is destroyed first;
+  // Registers socket_ with a SocketCanceller. Declared after socket_ so that it is destroyed first;
   // otherwise hang_up() could shut down a descriptor number that has been reused.
   std::shared_ptr<void> hangup_;
-  std::unique_ptr<SSL, Free> tls_;
+  std::unique_ptr<SSL, SslDeleter> tls_;
 };
 
-class KeyedServer {
+class PskServer {
  public:
   // `find_key` returns the key of a run, or "" if it is unknown. It must be thread-safe.
-  explicit KeyedServer(std::function<std::string(const std::string& run)> find_key);
+  explicit PskServer(std::function<std::string(const std::string& run)> find_key);
   // Performs the TLS handshake. Blocks for up to the socket's timeout.
-  [[nodiscard]] Result<KeyedStream> accept(runner::Descriptor socket) const;
+  [[nodiscard]] Result<PskStream> accept(runner::Descriptor socket) const;
 
  private:
   const std::function<std::string(const std::string&)> find_key_;

@@ -41,8 +41,8 @@ Result<TaskResult> result_in(const std::string& text) {
 
 }  // namespace
 
-Result<Journal> Journal::open(const std::string& path) {
-  Journal journal;
+Result<AttemptJournal> AttemptJournal::open(const std::string& path) {
+  AttemptJournal journal;
   journal.path_ = path;
   std::ifstream file(path, std::ios::binary);
   const std::string text((std::istreambuf_iterator<char>(file)), std::istreambuf_iterator<char>());
@@ -60,7 +60,7 @@ Result<Journal> Journal::open(const std::string& path) {
   return journal;
 }
 
-void Journal::take_line(std::string_view line) {
+void AttemptJournal::take_line(std::string_view line) {
   if (line.starts_with(kBegan)) {
     open_.emplace(line.substr(kBegan.size()), "");
   } else if (line.starts_with(kDone)) {
@@ -73,7 +73,7 @@ void Journal::take_line(std::string_view line) {
   }
 }
 
-std::vector<TaskResult> Journal::unreported() const {
+std::vector<TaskResult> AttemptJournal::unreported() const {
   std::vector<TaskResult> results;
   for (const auto& [attempt, text] : open_) {
     if (text.empty()) {
@@ -89,7 +89,7 @@ std::vector<TaskResult> Journal::unreported() const {
   return results;
 }
 
-void Journal::begin(const std::vector<std::string>& attempts) {
+void AttemptJournal::begin(const std::vector<std::string>& attempts) {
   std::string lines;
   for (const std::string& attempt : attempts) {
     open_.emplace(attempt, "");
@@ -98,17 +98,17 @@ void Journal::begin(const std::vector<std::string>& attempts) {
   append(lines);
 }
 
-void Journal::keep(const std::vector<TaskResult>& results) {
+void AttemptJournal::keep(const std::vector<TaskResult>& results) {
   std::string lines;
   for (const TaskResult& result : results) {
     std::string& text = open_[result.attempt];
-    text = client::json_of(client::Fields(declared(result)));
+    text = client::json_of(client::RequestFields(declared(result)));
     lines.append(kResult).append(text).append("\n");
   }
   append(lines);
 }
 
-void Journal::finish(const std::vector<std::string>& attempts) {
+void AttemptJournal::finish(const std::vector<std::string>& attempts) {
   std::string lines;
   for (const std::string& attempt : attempts) {
     open_.erase(attempt);
@@ -124,14 +124,14 @@ void Journal::finish(const std::vector<std::string>& attempts) {
 }
 
 // Write errors are ignored. At worst, a crash loses an unreported result, and its task runs again.
-void Journal::append(const std::string& lines) {
+void AttemptJournal::append(const std::string& lines) {
   const ssize_t count = ::write(file_.get(), lines.data(), lines.size());
   if (count > 0) {
     size_ += static_cast<uint64_t>(count);
   }
 }
 
-Status Journal::rewrite() {
+Status AttemptJournal::rewrite() {
   const std::string part = path_ + ".part";
   runner::Descriptor file(
       ::open(part.c_str(), O_CREAT | O_TRUNC | O_WRONLY | O_APPEND | O_CLOEXEC, kJournalMode));
@@ -168,7 +168,7 @@ std::chrono::nanoseconds in_nanos(Duration duration) {
 }
 
 // Returns true if the error is transient.
-bool may_pass(const Status& status) { return row_of(status.code()).retry != Retry::kNo; }
+bool may_pass(const Status& status) { return row_of(status.code()).retry != RetrySafety::kNo; }
 
 std::vector<std::string> attempts_of(const std::vector<TaskResult>& results) {
   std::vector<std::string> attempts;
@@ -180,8 +180,8 @@ std::vector<std::string> attempts_of(const std::vector<TaskResult>& results) {
 
 }  // namespace
 
-Link::Link(const client::Options& options, WorkerOffer offer, Journal journal, int wake,
-           std::function<void(const std::string&)> log)
+ClusterLink::ClusterLink(const client::Options& options, WorkerOffer offer, AttemptJournal journal,
+                         int wake, std::function<void(const std::string&)> log)
     : options_(options),
       offer_(std::move(offer)),
       wake_(wake),
@@ -193,7 +193,7 @@ Link::Link(const client::Options& options, WorkerOffer offer, Journal journal, i
   }
 }
 
-Link::~Link() {
+ClusterLink::~ClusterLink() {
   {
     const std::lock_guard lock(mutex_);
     ends_ = true;
@@ -205,8 +205,8 @@ Link::~Link() {
   }
 }
 
-Status Link::start() {
-  Calls calls(options_);
+Status ClusterLink::start() {
+  TaskClient calls(options_);
   Status status = register_again(calls, 0);
   while (!status.ok() && may_pass(status)) {
     log_("waiting for the cluster: " + status.message());
@@ -220,34 +220,34 @@ Status Link::start() {
   return Status::success();
 }
 
-void Link::wake_up() const {
+void ClusterLink::wake_up() const {
   const uint64_t one = 1;
   (void)!write(wake_, &one, sizeof(one));
 }
 
-LinkUpdates Link::drain_updates() {
+LinkUpdates ClusterLink::drain_updates() {
   const std::lock_guard lock(mutex_);
   return std::exchange(updates_, {});
 }
 
-std::vector<std::string> Link::held() const {
+std::vector<std::string> ClusterLink::held() const {
   const std::lock_guard lock(mutex_);
   return {held_.begin(), held_.end()};
 }
 
-void Link::begin(const std::vector<std::string>& attempts) {
+void ClusterLink::begin(const std::vector<std::string>& attempts) {
   const std::lock_guard lock(mutex_);
   journal_.begin(attempts);
 }
 
-void Link::report(std::vector<TaskResult> results) {
+void ClusterLink::report(std::vector<TaskResult> results) {
   const std::lock_guard lock(mutex_);
   journal_.keep(results);
   std::move(results.begin(), results.end(), std::back_inserter(results_));
   has_results_.notify_all();
 }
 
-void Link::confirm_stop(const std::vector<std::string>& attempts) {
+void ClusterLink::confirm_stop(const std::vector<std::string>& attempts) {
   std::vector<TaskResult> results;
   for (const std::string& attempt : attempts) {
     results.push_back({.attempt = attempt, .outcome = runner::Outcome::kLost});
@@ -257,7 +257,7 @@ void Link::confirm_stop(const std::vector<std::string>& attempts) {
   }
 }
 
-void Link::forget(const std::vector<std::string>& attempts) {
+void ClusterLink::forget(const std::vector<std::string>& attempts) {
   const std::lock_guard lock(mutex_);
   journal_.finish(attempts);
   for (const std::string& attempt : attempts) {
@@ -265,29 +265,29 @@ void Link::forget(const std::vector<std::string>& attempts) {
   }
 }
 
-void Link::refuse(const std::vector<std::string>& attempts, const std::string& why) {
+void ClusterLink::refuse(const std::vector<std::string>& attempts, const std::string& why) {
   const std::lock_guard lock(mutex_);
   refusals_.push_back({attempts, why});
   has_results_.notify_all();
 }
 
-bool Link::is_clear() const {
+bool ClusterLink::is_clear() const {
   const std::lock_guard lock(mutex_);
   return held_.empty();
 }
 
-Status Link::failure() const {
+Status ClusterLink::failure() const {
   const std::lock_guard lock(mutex_);
   return failure_;
 }
 
-void Link::drain() {
+void ClusterLink::drain() {
   const std::lock_guard lock(mutex_);
   drains_ = true;
   changed_.notify_all();
 }
 
-void Link::leave() {
+void ClusterLink::leave() {
   {
     const std::lock_guard lock(mutex_);
     has_left_ = true;
@@ -295,10 +295,10 @@ void Link::leave() {
   client::Options options = options_;
   // Leaving is best effort. If the call fails, the cluster drops the worker when its lease expires.
   options.timeout = Duration::seconds(2);
-  (void)Calls(options).leave(offer_).ok();
+  (void)TaskClient(options).leave(offer_).ok();
 }
 
-void Link::pause(Duration duration) {
+void ClusterLink::pause(Duration duration) {
   std::unique_lock lock(mutex_);
   changed_.wait_for(lock, in_nanos(duration), [this] { return ends_; });
 }
@@ -307,7 +307,7 @@ void Link::pause(Duration duration) {
 // that the cluster has rejected. If instance_ != known, another thread has already registered
 // again, and this call does nothing. Only one thread registers at a time, because the cluster would
 // treat two concurrent registrations as rival workers with the same name.
-Status Link::register_again(Calls& calls, uint64_t known) {
+Status ClusterLink::register_again(TaskClient& calls, uint64_t known) {
   const std::lock_guard alone(registering_);
   {
     const std::lock_guard lock(mutex_);
@@ -332,9 +332,9 @@ Status Link::register_again(Calls& calls, uint64_t known) {
 // the lease cannot have expired, so another registration must have replaced ours. One such
 // registration may come from an earlier process of this worker, so we give up only after
 // kReplacedMax of them in quick succession.
-bool Link::was_replaced() {
+bool ClusterLink::was_replaced() {
   const std::lock_guard lock(mutex_);
-  const Instant now = runner::Machine::now();
+  const Instant now = runner::ProcessPool::now();
   if (now - heard_at_ > offer_.lease / 2) {
     return false;
   }
@@ -352,7 +352,7 @@ bool Link::was_replaced() {
 
 // Handles the status of a call, and registers again if the cluster no longer knows the worker.
 // Returns true if the caller can continue without a pause.
-bool Link::handle_trouble(Calls& calls, uint64_t instance, const Status& status) {
+bool ClusterLink::handle_trouble(TaskClient& calls, uint64_t instance, const Status& status) {
   if (status.ok()) {
     const std::lock_guard lock(mutex_);
     if (std::exchange(is_away_, false)) {
@@ -375,8 +375,8 @@ bool Link::handle_trouble(Calls& calls, uint64_t instance, const Status& status)
   return false;
 }
 
-void Link::take_all() {
-  Calls calls(options_, [this] {
+void ClusterLink::take_all() {
+  TaskClient calls(options_, [this] {
     const std::lock_guard lock(mutex_);
     return ends_ || drains_;
   });
@@ -396,9 +396,9 @@ void Link::take_all() {
       }
       instance = instance_;
     }
-    Result<Taken> taken =
+    Result<LeasedTasks> taken =
         last ? calls.next(offer_, instance, *last, kTakeWait)
-             : calls.lease_tasks(offer_, instance, ++number, held(), Calls::Want::kAll);
+             : calls.lease_tasks(offer_, instance, ++number, held(), TaskClient::LeaseMode::kAll);
     if (!taken.ok()) {
       last.reset();
       // If the outcome is unknown, the cluster may have leased tasks that never arrived here. Retry
@@ -423,7 +423,7 @@ void Link::take_all() {
   take_no_more(++number);
 }
 
-void Link::accept(Taken taken) {
+void ClusterLink::accept(LeasedTasks taken) {
   const std::lock_guard lock(mutex_);
   std::erase_if(taken.leases, [this](const Lease& lease) {
     return stopped_.contains(lease.attempt) || !held_.insert(lease.attempt).second;
@@ -437,16 +437,16 @@ void Link::accept(Taken taken) {
 }
 
 // Tells the cluster to assign no more tasks, and to take back those that have not arrived here.
-void Link::take_no_more(uint64_t number) {
-  Calls calls(options_, [this] { return has_ended(); });
+void ClusterLink::take_no_more(uint64_t number) {
+  TaskClient calls(options_, [this] { return has_ended(); });
   while (!has_ended()) {
     uint64_t instance = 0;
     {
       const std::lock_guard lock(mutex_);
       instance = instance_;
     }
-    const Result<Taken> taken =
-        calls.lease_tasks(offer_, instance, number++, held(), Calls::Want::kNone);
+    const Result<LeasedTasks> taken =
+        calls.lease_tasks(offer_, instance, number++, held(), TaskClient::LeaseMode::kNone);
     if (taken.ok() || !may_pass(taken.status())) {
       return;
     }
@@ -458,7 +458,8 @@ void Link::take_no_more(uint64_t number) {
 // that it cancels. The worker then reports the attempt as lost right away, and adds it to stopped_
 // so that it does not start when it arrives.
 // REQUIRES: mutex_ is held, and `held` is sorted.
-void Link::take_orders(const verbs::Beaten& beaten, const std::vector<std::string>& held) {
+void ClusterLink::take_orders(const verbs::HeartbeatResult& beaten,
+                              const std::vector<std::string>& held) {
   std::vector<std::string> unknown;
   for (const verbs::Attempt& order : beaten.stop) {
     const std::string attempt = text_of(order);
@@ -479,19 +480,19 @@ void Link::take_orders(const verbs::Beaten& beaten, const std::vector<std::strin
   }
 }
 
-void Link::beat_all() {
-  Calls calls(options_);
+void ClusterLink::beat_all() {
+  TaskClient calls(options_);
   const Duration usual = offer_.lease / kBeatsPerLease;
   std::unique_lock lock(mutex_);
   while (!ends_) {
     const uint64_t instance = instance_;
     const std::vector<std::string> held(held_.begin(), held_.end());
     lock.unlock();
-    const Result<verbs::Beaten> beaten = calls.beat(offer_, instance, held);
+    const Result<verbs::HeartbeatResult> beaten = calls.beat(offer_, instance, held);
     (void)handle_trouble(calls, instance, beaten.ok() ? Status() : beaten.status());
     lock.lock();
     if (beaten.ok()) {
-      heard_at_ = runner::Machine::now();
+      heard_at_ = runner::ProcessPool::now();
     }
     if (beaten.ok()) {
       take_orders(*beaten, held);
@@ -508,8 +509,8 @@ void Link::beat_all() {
   }
 }
 
-void Link::report_all() {
-  Calls calls(options_);
+void ClusterLink::report_all() {
+  TaskClient calls(options_);
   std::unique_lock lock(mutex_);
   while (true) {
     has_results_.wait(lock, [this] { return ends_ || !results_.empty() || !refusals_.empty(); });
@@ -517,7 +518,7 @@ void Link::report_all() {
       return;  // unsent results remain in the journal
     }
     if (!refusals_.empty()) {
-      const Refusal refusal = std::move(refusals_.front());
+      const RejectedAttempts refusal = std::move(refusals_.front());
       refusals_.pop_front();
       lock.unlock();
       give_back(calls, refusal);
@@ -538,7 +539,7 @@ void Link::report_all() {
   }
 }
 
-void Link::give_back(Calls& calls, const Refusal& refusal) {
+void ClusterLink::give_back(TaskClient& calls, const RejectedAttempts& refusal) {
   log_("returning tasks to the cluster: " + refusal.why);
   Status status = calls.give_back(offer_.pool, refusal.attempts, refusal.why);
   while (!status.ok() && may_pass(status) && !has_ended()) {
@@ -548,13 +549,13 @@ void Link::give_back(Calls& calls, const Refusal& refusal) {
   forget(refusal.attempts);
 }
 
-bool Link::has_ended() const {
+bool ClusterLink::has_ended() const {
   const std::lock_guard lock(mutex_);
   return ends_;
 }
 
 // Retries until the cluster acknowledges the results or rejects them permanently.
-void Link::send(Calls& calls, const std::vector<TaskResult>& results) {
+void ClusterLink::send(TaskClient& calls, const std::vector<TaskResult>& results) {
   Status status = calls.report(offer_.pool, results);
   while (!status.ok() && may_pass(status)) {
     (void)handle_trouble(calls, 0, status);

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Link: a worker's communication with the cluster. It runs three threads, because each may block:
+// ClusterLink: a worker's communication with the cluster. It runs three threads, because each may
+// block:
 //
 //   next    long-polls for tasks, for up to 20 s
 //   beat    sends heartbeats, whose responses list the attempts to stop
@@ -27,7 +28,7 @@
 
 namespace quorate::worker {
 
-// Journal: records the attempts that a worker has started and the results that the cluster has not
+// Records the attempts that a worker has started and the results that the cluster has not
 // acknowledged yet. A worker that was killed replays it on restart.
 //
 // It is an append-only text file:
@@ -38,10 +39,10 @@ namespace quorate::worker {
 //
 // The file survives a crash of the process but is never synced. After a power failure the worker's
 // lease expires and its tasks run elsewhere, so syncing would gain nothing.
-class Journal {
+class AttemptJournal {
  public:
   // Opens the file and replays the entries of an earlier process.
-  [[nodiscard]] static Result<Journal> open(const std::string& path);
+  [[nodiscard]] static Result<AttemptJournal> open(const std::string& path);
 
   // Returns the results that the cluster has not acknowledged, for resending after a restart. An
   // attempt that was started but has no result is reported as lost.
@@ -52,7 +53,7 @@ class Journal {
   void finish(const std::vector<std::string>& attempts);
 
  private:
-  Journal() = default;
+  AttemptJournal() = default;
   void take_line(std::string_view line);
   void append(const std::string& lines);
   [[nodiscard]] Status rewrite();
@@ -65,18 +66,18 @@ class Journal {
 };
 
 struct LinkUpdates {
-  std::vector<Taken> taken;
+  std::vector<LeasedTasks> taken;
   std::vector<std::string> stop;  // attempts that the cluster has cancelled
 };
 
-class Link {
+class ClusterLink {
  public:
   // `log` prints one line for the operator. It is called from several threads.
-  Link(const client::Options& options, WorkerOffer offer, Journal journal, int wake,
-       std::function<void(const std::string&)> log);
-  ~Link();
-  Link(const Link&) = delete;
-  Link& operator=(const Link&) = delete;
+  ClusterLink(const client::Options& options, WorkerOffer offer, AttemptJournal journal, int wake,
+              std::function<void(const std::string&)> log);
+  ~ClusterLink();
+  ClusterLink(const ClusterLink&) = delete;
+  ClusterLink& operator=(const ClusterLink&) = delete;
 
   // Registers the worker and starts the threads. Retries until the cluster accepts or rejects it.
   [[nodiscard]] Status start();
@@ -101,24 +102,24 @@ class Link {
   void leave();
 
  private:
-  struct Refusal {
+  struct RejectedAttempts {
     std::vector<std::string> attempts;
     std::string why;
   };
 
   void take_all();
-  void accept(Taken taken);
+  void accept(LeasedTasks taken);
   void take_no_more(uint64_t number);
-  void take_orders(const verbs::Beaten& beaten, const std::vector<std::string>& held);
+  void take_orders(const verbs::HeartbeatResult& beaten, const std::vector<std::string>& held);
   void beat_all();
   void report_all();
-  [[nodiscard]] Status register_again(Calls& calls, uint64_t known);
-  [[nodiscard]] bool handle_trouble(Calls& calls, uint64_t instance, const Status& status);
+  [[nodiscard]] Status register_again(TaskClient& calls, uint64_t known);
+  [[nodiscard]] bool handle_trouble(TaskClient& calls, uint64_t instance, const Status& status);
   [[nodiscard]] bool was_replaced();
   void pause(Duration duration);
   [[nodiscard]] bool has_ended() const;
-  void send(Calls& calls, const std::vector<TaskResult>& results);
-  void give_back(Calls& calls, const Refusal& refusal);
+  void send(TaskClient& calls, const std::vector<TaskResult>& results);
+  void give_back(TaskClient& calls, const RejectedAttempts& refusal);
   void forget(const std::vector<std::string>& attempts);
   void wake_up() const;
   [[nodiscard]] std::vector<std::string> held() const;
@@ -132,14 +133,14 @@ class Link {
   mutable std::mutex mutex_;             // guards everything below
   std::condition_variable changed_;      // signalled on new tasks, drain and shutdown
   std::condition_variable has_results_;  // signalled on results, refusals and shutdown
-  Journal journal_;
+  AttemptJournal journal_;
   LinkUpdates updates_;
   std::set<std::string> held_;  // attempts that are leased and not yet acknowledged
   // Attempts whose cancellation reached this worker before their assignment did. The worker must
   // not start them.
   std::set<std::string> stopped_;
   std::deque<TaskResult> results_;
-  std::deque<Refusal> refusals_;
+  std::deque<RejectedAttempts> refusals_;
   uint64_t instance_ = 0;
   Instant heard_at_;     // time of the last successful heartbeat
   Instant replaced_at_;  // when another process last took this worker's name

@@ -129,7 +129,7 @@ class Links : public ::testing::Test {
   }
 
   Status start() {
-    Result<Journal> journal = Journal::open(path_);
+    Result<AttemptJournal> journal = AttemptJournal::open(path_);
     link_.emplace(client::Options{.nodes = {node_.address()}},
                   WorkerOffer{.name = "w", .lease = Duration::millis(300)}, std::move(*journal),
                   wake_, [](const std::string&) {});
@@ -154,7 +154,7 @@ class Links : public ::testing::Test {
     node_.plan("next", R"({"last":9,"tasks":[)" + tasks + "]}");
     std::vector<std::string> passed;
     EXPECT_TRUE(comes([&] {
-      for (const Taken& taken : link_->drain_updates().taken) {
+      for (const LeasedTasks& taken : link_->drain_updates().taken) {
         for (const Lease& each : taken.leases) {
           passed.push_back(each.attempt);
         }
@@ -171,7 +171,7 @@ class Links : public ::testing::Test {
   const std::string path_ = ::testing::TempDir() + "/link-journal-" + std::to_string(getpid());
   const int wake_ = eventfd(0, EFD_CLOEXEC);
   ToyNode node_;
-  std::optional<Link> link_;
+  std::optional<ClusterLink> link_;
 };
 
 TEST_F(Links, a_worker_that_the_cluster_refuses_does_not_start) {
@@ -249,13 +249,13 @@ TEST_F(Links, tasks_that_cannot_run_here_are_given_back_with_the_reason) {
 }
 
 TEST_F(Links, the_results_of_an_earlier_process_are_reported) {
-  Journal::open(path_)->keep(
+  AttemptJournal::open(path_)->keep(
       {{.attempt = "3-1-7", .outcome = runner::Outcome::kFailed, .code = 2}});
   ASSERT_EQ(start(), Status());
   EXPECT_EQ(node_.heard("report"),
             R"({"results":[{"attempt":"3-1-7","verdict":"failed","code":2}]})");
   EXPECT_TRUE(becomes_clear());
-  EXPECT_TRUE(Journal::open(path_)->unreported().empty());
+  EXPECT_TRUE(AttemptJournal::open(path_)->unreported().empty());
 }
 
 }  // namespace

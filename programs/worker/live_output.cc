@@ -39,7 +39,7 @@ std::string_view find_cut(std::string_view kept, uint64_t size) {
 
 }  // namespace
 
-Rest rest_of_output(std::string_view kept, uint64_t size, uint64_t from) {
+RemainingOutput rest_of_output(std::string_view kept, uint64_t size, uint64_t from) {
   std::string_view cut;
   if (kept.size() != size) {
     cut = find_cut(kept, size);
@@ -50,7 +50,7 @@ Rest rest_of_output(std::string_view kept, uint64_t size, uint64_t from) {
   const std::string_view head = kept.substr(0, static_cast<size_t>(cut.data() - kept.data()));
   std::string_view tail = kept.substr(head.size() + cut.size());
   const uint64_t tail_begin = size - std::min<uint64_t>(size, tail.size());
-  Rest rest = {std::string(head.substr(std::min<uint64_t>(from, head.size())))};
+  RemainingOutput rest = {std::string(head.substr(std::min<uint64_t>(from, head.size())))};
   from = std::max<uint64_t>(from, head.size());
   if (from < tail_begin) {
     rest.missing = tail_begin - from;
@@ -62,7 +62,7 @@ Rest rest_of_output(std::string_view kept, uint64_t size, uint64_t from) {
   return rest;
 }
 
-void Frames::add(std::string_view bytes, const runner::OnOutput& on_output) {
+void OutputDemuxer::add(std::string_view bytes, const runner::OnOutput& on_output) {
   while (!bytes.empty()) {
     if (left_ > 0) {
       const std::string_view part = bytes.substr(0, std::min<uint64_t>(left_, bytes.size()));
@@ -84,39 +84,39 @@ void Frames::add(std::string_view bytes, const runner::OnOutput& on_output) {
   }
 }
 
-LiveOutput::Read LiveOutput::read(const std::string& address, const std::string& attempt) {
+LiveOutput::ReadStatus LiveOutput::read(const std::string& address, const std::string& attempt) {
   if (attempt != attempt_) {
     attempt_ = attempt;
     position_ = size_ = 0;
     frames_ = {};
   }
-  const Result<KeyedStream> worker =
-      KeyedStream::connect(address, run_of(attempt), key_, kOutputSilenceMax);
+  const Result<PskStream> worker =
+      PskStream::connect(address, run_of(attempt), key_, kOutputSilenceMax);
   // kNotFound means that the worker is up but does not know the run's key. It forgets the key when
   // it removes the run's output.
   if (!worker.ok()) {
     if (worker.status().code() == Code::kNotFound) {
-      return Read::kNotThere;
+      return ReadStatus::kNotThere;
     }
-    return Read::kUnreachable;
+    return ReadStatus::kUnreachable;
   }
   if (!worker->send("output " + attempt + " " + std::to_string(position_))) {
-    return Read::kSilent;
+    return ReadStatus::kSilent;
   }
   const Result<std::string> answer = worker->receive();
   if (!answer.ok() || *answer != "ok") {
     if (!answer.ok()) {
-      return Read::kSilent;
+      return ReadStatus::kSilent;
     }
-    return Read::kNotThere;
+    return ReadStatus::kNotThere;
   }
   while (true) {
     const Result<std::string> piece = worker->receive();
     if (!piece.ok()) {
-      return Read::kSilent;
+      return ReadStatus::kSilent;
     }
     if (piece->empty()) {
-      return Read::kWhole;
+      return ReadStatus::kWhole;
     }
     position_ += piece->size();
     if (has_frames_) {

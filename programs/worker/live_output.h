@@ -14,7 +14,7 @@ namespace quorate::worker {
 
 // Splits a task's output back into stdout and stderr. The output consists of frames with a 5-byte
 // header: one byte that identifies the stream, and the size as 4 little-endian bytes.
-class Frames {
+class OutputDemuxer {
  public:
   // Parses the next chunk of output. The chunk may end in the middle of a frame.
   void add(std::string_view bytes, const runner::OnOutput& on_output);
@@ -27,7 +27,7 @@ class Frames {
 
 class LiveOutput {
  public:
-  // `key` is the run's secret (Shared::key), which authenticates the connection to the worker.
+  // `key` is the run's secret (RunPayload::key), which authenticates the connection to the worker.
   // `has_frames` says that the output is split into stdout and stderr frames, and must equal
   // Payload::separates_errors of the task.
   LiveOutput(std::string key, bool has_frames, runner::OnOutput on_output)
@@ -40,14 +40,14 @@ class LiveOutput {
   LiveOutput(const LiveOutput&) = delete;
   LiveOutput& operator=(const LiveOutput&) = delete;
 
-  enum class Read : uint8_t {
+  enum class ReadStatus : uint8_t {
     kWhole,        // the task has ended, and all of its output was read
     kSilent,       // timed out; the caller should check whether the task still runs
     kNotThere,     // the task has not written anything yet, or its output was removed
     kUnreachable,  // the worker does not respond
   };
   // Continues reading where the last call for the same attempt stopped.
-  [[nodiscard]] Read read(const std::string& address, const std::string& attempt);
+  [[nodiscard]] ReadStatus read(const std::string& address, const std::string& attempt);
   // Returns how many bytes of the attempt's output have been passed to `on_output`.
   [[nodiscard]] uint64_t size(const std::string& attempt) const {
     return attempt == attempt_ ? size_ : 0;
@@ -60,17 +60,17 @@ class LiveOutput {
   std::string attempt_;
   uint64_t position_ = 0;  // offset in the worker's file, including frame headers
   uint64_t size_ = 0;
-  Frames frames_;
+  OutputDemuxer frames_;
 };
 
-// Rest: a task's output from a given offset on. It comes from the copy that the cluster stores,
+// A task's output from a given offset on. It comes from the copy that the cluster stores,
 // which omits the middle of a long output.
-struct Rest {
+struct RemainingOutput {
   std::string text;      // contains a marker line where bytes are missing
   uint64_t missing = 0;  // number of bytes that the cluster's copy lacks
 };
 // Returns a task's output from byte `from` on. `kept` is the cluster's copy, in which a marker line
 // replaces the middle of a long output. `size` is the size of the original output.
-[[nodiscard]] Rest rest_of_output(std::string_view kept, uint64_t size, uint64_t from);
+[[nodiscard]] RemainingOutput rest_of_output(std::string_view kept, uint64_t size, uint64_t from);
 
 }  // namespace quorate::worker

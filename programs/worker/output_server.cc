@@ -27,13 +27,13 @@ constexpr auto kExitTimeout = std::chrono::seconds(30);
 // For each test run, the worker keeps a session with pytest's logs until the client fetches them. A
 // killed client never does, so the oldest session is evicted at this limit.
 constexpr size_t kSessionsMax = 1'000;
-// The logs of one test run (session) must fit into a single message to the client (KeyedStream).
+// The logs of one test run (session) must fit into a single message to the client (PskStream).
 constexpr size_t kSessionLogBytesMax = 60 * 1024 * 1024;
 constexpr size_t kAllLogBytesMax = 4 * kSessionLogBytesMax;
 
 }  // namespace
 
-void Sessions::begin(const std::string& run, const std::string& key, int wake) {
+void PytestSessions::begin(const std::string& run, const std::string& key, int wake) {
   const std::lock_guard lock(mutex_);
   if (sessions_.size() >= kSessionsMax && !sessions_.contains(run)) {
     sessions_.erase(std::min_element(
@@ -51,7 +51,7 @@ void Sessions::begin(const std::string& run, const std::string& key, int wake) {
   session.wake = wake;
 }
 
-void Sessions::add_error(const std::string& run, const std::string& text) {
+void PytestSessions::add_error(const std::string& run, const std::string& text) {
   const std::lock_guard lock(mutex_);
   const auto found = sessions_.find(run);
   if (found != sessions_.end()) {
@@ -59,7 +59,7 @@ void Sessions::add_error(const std::string& run, const std::string& text) {
   }
 }
 
-void Sessions::add_log(const std::string& run, const std::string& log) {
+void PytestSessions::add_log(const std::string& run, const std::string& log) {
   const std::lock_guard lock(mutex_);
   const auto found = sessions_.find(run);
   if (found == sessions_.end() || found->second.logs.size() + log.size() > kSessionLogBytesMax) {
@@ -69,7 +69,7 @@ void Sessions::add_log(const std::string& run, const std::string& log) {
   make_room();
 }
 
-void Sessions::keep(const std::string& run, const std::string& name, std::string text) {
+void PytestSessions::keep(const std::string& run, const std::string& name, std::string text) {
   const std::lock_guard lock(mutex_);
   const auto found = sessions_.find(run);
   if (found != sessions_.end() && text.size() <= kSessionLogBytesMax) {
@@ -78,7 +78,7 @@ void Sessions::keep(const std::string& run, const std::string& name, std::string
   }
 }
 
-std::string Sessions::extract_text(const std::string& run, const std::string& name) {
+std::string PytestSessions::extract_text(const std::string& run, const std::string& name) {
   const std::lock_guard lock(mutex_);
   const auto found = sessions_.find(run);
   if (found == sessions_.end()) {
@@ -93,7 +93,7 @@ std::string Sessions::extract_text(const std::string& run, const std::string& na
 
 // Drops the results (`logs` and `texts`) of the oldest sessions, until the remaining results fit
 // into kAllLogBytesMax. The limit is needed because a killed client never fetches its results.
-void Sessions::make_room() {
+void PytestSessions::make_room() {
   std::map<uint64_t, Session*, std::greater<>> newest_first;
   for (auto& [name, session] : sessions_) {
     newest_first[session.number] = &session;
@@ -111,13 +111,13 @@ void Sessions::make_room() {
   }
 }
 
-bool Sessions::must_end(const std::string& run) const {
+bool PytestSessions::must_end(const std::string& run) const {
   const std::lock_guard lock(mutex_);
   const auto found = sessions_.find(run);
   return found != sessions_.end() && found->second.must_end;
 }
 
-void Sessions::finish_others(const std::set<std::string>& living) {
+void PytestSessions::finish_others(const std::set<std::string>& living) {
   const std::lock_guard lock(mutex_);
   for (auto& [run, session] : sessions_) {
     session.must_end = session.must_end && living.contains(run);
@@ -125,13 +125,13 @@ void Sessions::finish_others(const std::set<std::string>& living) {
   changed_.notify_all();
 }
 
-void Sessions::close() {
+void PytestSessions::close() {
   const std::lock_guard lock(mutex_);
   is_closed_ = true;
   changed_.notify_all();
 }
 
-std::string Sessions::key_of(const std::string& run) const {
+std::string PytestSessions::key_of(const std::string& run) const {
   const std::lock_guard lock(mutex_);
   const auto found = sessions_.find(run);
   if (found == sessions_.end()) {
@@ -140,7 +140,7 @@ std::string Sessions::key_of(const std::string& run) const {
   return found->second.key;
 }
 
-std::string Sessions::end(const std::string& run) {
+std::string PytestSessions::end(const std::string& run) {
   std::unique_lock lock(mutex_);
   const auto found = sessions_.find(run);
   if (found == sessions_.end()) {
@@ -239,8 +239,9 @@ std::string own_host_towards(const std::string& node) {
 }
 
 Result<std::unique_ptr<OutputServer>> OutputServer::start(const std::string& address,
-                                                          Outputs& outputs, Inputs& inputs,
-                                                          Sessions& sessions) {
+                                                          OutputStore& outputs,
+                                                          UploadedInputs& inputs,
+                                                          PytestSessions& sessions) {
   const Addresses found = resolve(address, SOCK_STREAM);
   for (const addrinfo* each = found.get(); each != nullptr; each = each->ai_next) {
     runner::Descriptor listener(
@@ -259,8 +260,8 @@ Result<std::unique_ptr<OutputServer>> OutputServer::start(const std::string& add
                                         (found ? ": " + std::string(std::strerror(errno)) : ""));
 }
 
-OutputServer::OutputServer(runner::Descriptor listener, std::string address, Outputs& outputs,
-                           Inputs& inputs, Sessions& sessions)
+OutputServer::OutputServer(runner::Descriptor listener, std::string address, OutputStore& outputs,
+                           UploadedInputs& inputs, PytestSessions& sessions)
     : listener_(std::move(listener)),
       address_(std::move(address)),
       outputs_(outputs),
@@ -272,10 +273,10 @@ OutputServer::OutputServer(runner::Descriptor listener, std::string address, Out
 OutputServer::~OutputServer() {
   ends_ = true;
   thread_.join();
-  const Instant until = runner::Machine::now() + kForRest;
+  const Instant until = runner::ProcessPool::now() + kForRest;
   // The connection threads are detached and use this object, so wait for all of them.
   while (threads_ > 0) {
-    gives_up_ = runner::Machine::now() >= until;
+    gives_up_ = runner::ProcessPool::now() >= until;
     std::this_thread::sleep_for(std::chrono::milliseconds(10));
   }
 }
@@ -330,7 +331,7 @@ void OutputServer::serve(runner::Descriptor connection, uint64_t number) {
   for (const int option : {SO_RCVTIMEO, SO_SNDTIMEO}) {
     (void)setsockopt(connection.get(), SOL_SOCKET, option, &kSocketTimeout, sizeof(kSocketTimeout));
   }
-  const Result<KeyedStream> client = keyed_.accept(std::move(connection));
+  const Result<PskStream> client = keyed_.accept(std::move(connection));
   {
     const std::lock_guard lock(mutex_);
     strangers_.erase(number);
@@ -344,7 +345,7 @@ void OutputServer::serve(runner::Descriptor connection, uint64_t number) {
   --readers_;
 }
 
-void OutputServer::serve(const KeyedStream& client) {
+void OutputServer::serve(const PskStream& client) {
   while (!ends_) {
     const Result<std::string> request = client.receive();
     if (!request.ok()) {
@@ -402,7 +403,7 @@ Result<std::string> OutputServer::respond(const std::string& run, std::string_vi
 
 // Sends a task's output to the client. `request` is an attempt ID and a start offset, such as
 // "3-17-4711 0". A client may only read the output of the run whose secret key it has presented.
-void OutputServer::send_output(const KeyedStream& client, std::string_view request) {
+void OutputServer::send_output(const PskStream& client, std::string_view request) {
   const size_t space = std::min(request.find(' '), request.size());
   const std::string batch = runner::batch_of(std::string(request.substr(0, space)));
   uint64_t from = 0;
@@ -410,7 +411,7 @@ void OutputServer::send_output(const KeyedStream& client, std::string_view reque
                         is_number(std::string_view(batch).substr(client.run().size() + 1)) &&
                         read_whole(request.substr(std::min(space + 1, request.size())), from);
   const std::string key = is_valid ? key_of(client.run()) : "";
-  std::optional<Outputs::Piece> piece;
+  std::optional<OutputStore::OutputChunk> piece;
   if (is_valid) {
     piece = outputs_.read(batch, key, from);
   }

@@ -23,7 +23,7 @@
 
 namespace quorate::worker {
 
-// Sessions: lets the client of a run end the run's pytest processes and collect their results.
+// Lets the client of a run end the run's pytest processes and collect their results.
 //
 // A pytest process stays alive after its last test, because more tests may arrive. Session-scoped
 // fixtures are torn down when it exits, and may fail then. The client therefore ends the session
@@ -31,7 +31,7 @@ namespace quorate::worker {
 //
 // A session also stores texts for the client that are too long to send through the cluster (see
 // keep()). This feature is not limited to pytest runs.
-class Sessions {
+class PytestSessions {
  public:
   // ---- for the thread that runs the tasks ----
   // Opens the session of the run with the number `run` and the secret key `key`. `wake` is an
@@ -84,30 +84,31 @@ class OutputServer {
  public:
   // `address` is host:port; port 0 picks a free port. The other arguments must outlive the server.
   [[nodiscard]] static Result<std::unique_ptr<OutputServer>> start(const std::string& address,
-                                                                   Outputs& outputs, Inputs& inputs,
-                                                                   Sessions& sessions);
+                                                                   OutputStore& outputs,
+                                                                   UploadedInputs& inputs,
+                                                                   PytestSessions& sessions);
   // Waits for a limited time until clients have received the outputs that they are reading.
   ~OutputServer();
   // Returns the server's host:port. If start() was given port 0, this has the port that was picked.
   [[nodiscard]] const std::string& address() const { return address_; }
 
  private:
-  OutputServer(runner::Descriptor listener, std::string address, Outputs& outputs, Inputs& inputs,
-               Sessions& sessions);
+  OutputServer(runner::Descriptor listener, std::string address, OutputStore& outputs,
+               UploadedInputs& inputs, PytestSessions& sessions);
   void accept_all();
   [[nodiscard]] uint64_t add_stranger(int socket);
   void serve(runner::Descriptor connection, uint64_t number);
-  void serve(const KeyedStream& client);
+  void serve(const PskStream& client);
   [[nodiscard]] std::string key_of(const std::string& run) const;
-  void send_output(const KeyedStream& client, std::string_view request);
+  void send_output(const PskStream& client, std::string_view request);
   [[nodiscard]] Result<std::string> respond(const std::string& run, std::string_view request);
 
   const runner::Descriptor listener_;
   const std::string address_;
-  Outputs& outputs_;
-  Inputs& inputs_;
-  Sessions& sessions_;
-  const KeyedServer keyed_;
+  OutputStore& outputs_;
+  UploadedInputs& inputs_;
+  PytestSessions& sessions_;
+  const PskServer keyed_;
   std::atomic<bool> ends_ = false;
   std::atomic<bool> gives_up_ = false;
   std::atomic<int> threads_ = 0;

@@ -33,29 +33,29 @@ std::string frame_head(runner::Stream stream, size_t size) {
   return head;
 }
 
-Outputs::Outputs(std::string folder, uint64_t bytes_max)
+OutputStore::OutputStore(std::string folder, uint64_t bytes_max)
     : folder_(std::move(folder)), bytes_max_(bytes_max) {
   std::error_code error;
   fs::create_directories(folder_, error);
   make_room();
 }
 
-std::string Outputs::path_of(const std::string& batch, const std::string& key) const {
+std::string OutputStore::path_of(const std::string& batch, const std::string& key) const {
   return folder_ + "/" + batch + "." + key;
 }
 
-void Outputs::open(const std::string& batch, const std::string& key, bool has_frames) {
+void OutputStore::open(const std::string& batch, const std::string& key, bool has_frames) {
   const std::lock_guard lock(mutex_);
-  open_.emplace(batch, Open{.path = path_of(batch, key), .has_frames = has_frames});
+  open_.emplace(batch, OpenOutput{.path = path_of(batch, key), .has_frames = has_frames});
 }
 
-void Outputs::write(const std::string& batch, runner::Stream stream, std::string_view bytes) {
+void OutputStore::write(const std::string& batch, runner::Stream stream, std::string_view bytes) {
   const std::lock_guard lock(mutex_);
   const auto found = open_.find(batch);
   if (found == open_.end()) {
     return;
   }
-  Open& output = found->second;
+  OpenOutput& output = found->second;
   output.written += bytes.size();
   output.is_cut = output.is_cut || output.size + bytes.size() > bytes_max_ / kShare;
   if (output.is_cut) {
@@ -80,7 +80,7 @@ void Outputs::write(const std::string& batch, runner::Stream stream, std::string
   changed_.notify_all();
 }
 
-void Outputs::close(const std::string& batch) {
+void OutputStore::close(const std::string& batch) {
   {
     const std::lock_guard lock(mutex_);
     const auto found = open_.find(batch);
@@ -99,7 +99,7 @@ void Outputs::close(const std::string& batch) {
 // Returns the secret key that a client needs to read a run's output, or "" if the run has no output
 // file here. The key is stored in the names of the output files (RUN-TOKEN.KEY), so that it
 // survives a restart of the worker.
-std::string Outputs::key_of(const std::string& run) const {
+std::string OutputStore::key_of(const std::string& run) const {
   const std::string begin = run + "-";
   {
     const std::lock_guard lock(mutex_);
@@ -118,7 +118,7 @@ std::string Outputs::key_of(const std::string& run) const {
   return "";
 }
 
-uint64_t Outputs::size(const std::string& batch) const {
+uint64_t OutputStore::size(const std::string& batch) const {
   const std::lock_guard lock(mutex_);
   const auto found = open_.find(batch);
   if (found == open_.end()) {
@@ -127,10 +127,10 @@ uint64_t Outputs::size(const std::string& batch) const {
   return found->second.written;
 }
 
-std::optional<Outputs::Piece> Outputs::read(const std::string& batch, const std::string& key,
-                                            uint64_t from) {
+std::optional<OutputStore::OutputChunk> OutputStore::read(const std::string& batch,
+                                                          const std::string& key, uint64_t from) {
   const std::string path = path_of(batch, key);
-  Piece piece;
+  OutputChunk piece;
   {
     std::unique_lock lock(mutex_);
     const auto is_waiting = [&] {
@@ -159,7 +159,7 @@ std::optional<Outputs::Piece> Outputs::read(const std::string& batch, const std:
   return piece;
 }
 
-void Outputs::make_room() {
+void OutputStore::make_room() {
   closed_bytes_ = 0;
   remove_oldest(folder_, bytes_max_);
 }

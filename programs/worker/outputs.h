@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Outputs: stores the complete output of this worker's tasks in files.
+// OutputStore: stores the complete output of this worker's tasks in files.
 //
 // The cluster keeps only the beginning and the end of an output. The complete output stays here
 // until the size limit is reached; then the oldest files are removed.
@@ -21,9 +21,9 @@
 
 namespace quorate::worker {
 
-class Outputs {
+class OutputStore {
  public:
-  Outputs(std::string folder, uint64_t bytes_max);
+  OutputStore(std::string folder, uint64_t bytes_max);
 
   // Starts recording the output of a batch of tasks that run in one process. `batch` is its ID,
   // such as "3-4711". `key` is the secret that a client needs to read the output. With
@@ -37,17 +37,17 @@ class Outputs {
   // Returns how many bytes of output the job with the ID `batch` has written; 0 after close().
   [[nodiscard]] uint64_t size(const std::string& batch) const;
 
-  struct Piece {
+  struct OutputChunk {
     std::string bytes;  // empty if nothing arrived in time
     bool is_last = false;
   };
   // Reads from offset `from`, waiting briefly for new bytes. Returns nullopt if there is no such
   // output.
-  [[nodiscard]] std::optional<Piece> read(const std::string& batch, const std::string& key,
-                                          uint64_t from);
+  [[nodiscard]] std::optional<OutputChunk> read(const std::string& batch, const std::string& key,
+                                                uint64_t from);
 
  private:
-  struct Open {
+  struct OpenOutput {
     std::string path;
     runner::Descriptor file = {};
     bool has_frames = false;
@@ -66,7 +66,7 @@ class Outputs {
   uint64_t closed_bytes_ = 0;  // bytes added since the last make_room()
   mutable std::mutex mutex_;   // guards everything below
   std::condition_variable changed_;
-  std::map<std::string, Open> open_;
+  std::map<std::string, OpenOutput> open_;
 };
 
 // Returns a 5-byte frame header: 1 for stdout or 2 for stderr, then the size in little-endian

@@ -20,11 +20,11 @@ namespace json = boost::json;
 using runner::array_of;
 using runner::Command;
 using runner::number_of;
-using runner::Rules;
 using runner::Test;
 using runner::text_of;
 using runner::texts_of;
 using runner::truth_of;
+using runner::VerdictRules;
 
 namespace {
 
@@ -81,7 +81,7 @@ json::object environment_object(const std::vector<std::string>& lines) {
   return object;
 }
 
-json::object rules_object(const Rules& rules) {
+json::object rules_object(const VerdictRules& rules) {
   json::object object;
   put(object, "will_fail", rules.will_fail);
   if (rules.skip_code >= 0) {
@@ -191,7 +191,7 @@ struct Schema;
 
 // The type that one or more JSON fields must have. `names` lists the fields, separated by spaces.
 // `fits` checks a value, and `expected` describes the type in error messages.
-struct Shape {
+struct FieldTypeRule {
   std::string_view names;
   bool (*fits)(const json::value&);
   std::string_view expected;
@@ -200,19 +200,20 @@ struct Shape {
 
 // The fields that a JSON object may have: those in `shapes`, plus all fields of the schema `base`.
 struct Schema {
-  std::span<const Shape> shapes;
+  std::span<const FieldTypeRule> shapes;
   const Schema* base = nullptr;
 };
 
-constexpr Shape kEnvironment = {
+constexpr FieldTypeRule kEnvironment = {
     "environment", is_environment,
     "an object of strings; NUL bytes are not allowed, and names must not contain '='"};
-constexpr Shape kRuleShapes[] = {{"will_fail", is_truth, "true or false"},
-                                 {"skip_code", is_small_count, "a whole number"},
-                                 {"limit_after_start_ms", is_count, "a whole number"},
-                                 {"pass fail skip limit_starts", are_texts, "a list of strings"}};
+constexpr FieldTypeRule kRuleShapes[] = {
+    {"will_fail", is_truth, "true or false"},
+    {"skip_code", is_small_count, "a whole number"},
+    {"limit_after_start_ms", is_count, "a whole number"},
+    {"pass fail skip limit_starts", are_texts, "a list of strings"}};
 constexpr Schema kRuleSchema = {kRuleShapes};
-constexpr Shape kCommandShapes[] = {
+constexpr FieldTypeRule kCommandShapes[] = {
     {"command", is_command, "a string or a list of strings, without NUL"},
     {"folder adapter reports", is_text, "a string without NUL"},
     {"input", is_string, "a string"},
@@ -222,17 +223,18 @@ constexpr Shape kCommandShapes[] = {
     {"time_limit_ms", is_count, "a whole number"},
     {"rules", is_part, "an object", &kRuleSchema}};
 constexpr Schema kCommandSchema = {kCommandShapes};
-constexpr Shape kTestShapes[] = {{"name refusal", is_string, "a string"},
-                                 {"slots", is_small_count, "a whole number"},
-                                 {"expected_ms", is_count, "a whole number"},
-                                 {"serial disabled", is_truth, "true or false"},
-                                 {"locks", are_texts, "a list of strings"},
-                                 {"after needs cleans_up", are_counts, "a list of whole numbers"}};
+constexpr FieldTypeRule kTestShapes[] = {
+    {"name refusal", is_string, "a string"},
+    {"slots", is_small_count, "a whole number"},
+    {"expected_ms", is_count, "a whole number"},
+    {"serial disabled", is_truth, "true or false"},
+    {"locks", are_texts, "a list of strings"},
+    {"after needs cleans_up", are_counts, "a list of whole numbers"}};
 constexpr Schema kTestSchema = {kTestShapes, &kCommandSchema};
-constexpr Shape kResourceShapes[] = {{"type", is_text, "a string without NUL"},
-                                     {"slots", is_small_count, "a whole number"}};
+constexpr FieldTypeRule kResourceShapes[] = {{"type", is_text, "a string without NUL"},
+                                             {"slots", is_small_count, "a whole number"}};
 constexpr Schema kResourceSchema = {kResourceShapes};
-constexpr Shape kPayloadShapes[] = {
+constexpr FieldTypeRule kPayloadShapes[] = {
     {"file", is_text, "a string without NUL"},
     {"case test", is_string, "a string"},
     {"format slots retries", is_small_count, "a whole number"},
@@ -241,10 +243,10 @@ constexpr Shape kPayloadShapes[] = {
     {"group", are_parts, "a list of objects", &kTestSchema},
     {"resources", are_lists_of_parts, "a list of lists of objects", &kResourceSchema}};
 constexpr Schema kPayloadSchema = {kPayloadShapes, &kCommandSchema};
-constexpr Shape kSetupShapes[] = {{"command folder", is_text, "a string without NUL"},
-                                  {"lock keep", are_texts, "a list of strings"}};
+constexpr FieldTypeRule kSetupShapes[] = {{"command folder", is_text, "a string without NUL"},
+                                          {"lock keep", are_texts, "a list of strings"}};
 constexpr Schema kSetupSchema = {kSetupShapes};
-constexpr Shape kSharedShapes[] = {
+constexpr FieldTypeRule kSharedShapes[] = {
     {"folder marker key", is_text, "a string without NUL"},
     kEnvironment,
     {"pytest", are_texts, "a list of strings"},
@@ -254,8 +256,8 @@ constexpr Shape kSharedShapes[] = {
     {"setup", is_part, "an object", &kSetupSchema}};
 constexpr Schema kSharedSchema = {kSharedShapes};
 
-const Shape* find_shape(const Schema& schema, const std::string& name) {
-  const auto shape = std::ranges::find_if(schema.shapes, [&name](const Shape& each) {
+const FieldTypeRule* find_shape(const Schema& schema, const std::string& name) {
+  const auto shape = std::ranges::find_if(schema.shapes, [&name](const FieldTypeRule& each) {
     return name.find(' ') == name.npos &&
            (" " + std::string(each.names) + " ").find(" " + name + " ") != name.npos;
   });
@@ -280,7 +282,7 @@ Status check_schema(const json::value& value, const Schema& schema) {
   const json::object& object = value.get_object();
   for (const json::key_value_pair& field : object) {
     const std::string name(field.key());
-    const Shape* const shape = find_shape(schema, name);
+    const FieldTypeRule* const shape = find_shape(schema, name);
     if (shape == nullptr) {
       return Status(Code::kInvalidArgument, "has the unknown field \"" + name + "\"");
     }
@@ -337,8 +339,8 @@ std::vector<std::string> environment_lines(const json::object& object) {
   return lines;
 }
 
-Rules read_rules(const json::object& command) {
-  Rules rules;
+VerdictRules read_rules(const json::object& command) {
+  VerdictRules rules;
   const json::value* const value = command.if_contains("rules");
   if (value == nullptr || !value->is_object()) {
     return rules;
@@ -488,7 +490,7 @@ Result<Payload> read_payload(std::string_view text) {
   return payload;
 }
 
-std::string to_json(const Shared& shared) {
+std::string to_json(const RunPayload& shared) {
   json::object object;
   put(object, "folder", shared.folder);
   put(object, "environment", environment_object(shared.environment));
@@ -509,8 +511,8 @@ std::string to_json(const Shared& shared) {
   return json::serialize(object);
 }
 
-Result<Shared> read_shared(std::string_view text) {
-  Shared shared;
+Result<RunPayload> read_shared(std::string_view text) {
+  RunPayload shared;
   if (text.empty()) {
     return shared;
   }
@@ -580,7 +582,7 @@ constexpr size_t kShortTextBytes = 500;
 constexpr size_t kExplainedMax = 20;
 
 json::object attempt_object(const runner::Attempt& attempt, size_t text_bytes_max) {
-  const runner::Report& report = attempt.report;
+  const runner::AttemptReport& report = attempt.report;
   json::object object = {{"outcome", static_cast<uint32_t>(report.outcome)},
                          {"micros", report.duration.micros()},
                          {"started", (attempt.started - Instant()).micros()},
@@ -616,9 +618,9 @@ runner::Attempt read_attempt(const json::object& object) {
   return attempt;
 }
 
-std::string lines_of(std::span<const runner::Record> records, size_t text_bytes_max) {
+std::string lines_of(std::span<const runner::LedgerRecord> records, size_t text_bytes_max) {
   std::string text;
-  for (const runner::Record& record : records) {
+  for (const runner::LedgerRecord& record : records) {
     json::array attempts;
     for (const runner::Attempt& attempt : record.attempts) {
       attempts.push_back(attempt_object(attempt, text_bytes_max));
@@ -630,11 +632,11 @@ std::string lines_of(std::span<const runner::Record> records, size_t text_bytes_
   return text;
 }
 
-bool is_bad(const runner::Record& record) { return !record.is_done || record.has_failed(); }
+bool is_bad(const runner::LedgerRecord& record) { return !record.is_done || record.has_failed(); }
 
-void drop_long_texts(std::vector<runner::Record>& records) {
+void drop_long_texts(std::vector<runner::LedgerRecord>& records) {
   size_t failures = 0;
-  for (runner::Record& record : records) {
+  for (runner::LedgerRecord& record : records) {
     if (is_bad(record) && ++failures <= kExplainedMax) {
       continue;
     }
@@ -646,10 +648,10 @@ void drop_long_texts(std::vector<runner::Record>& records) {
 }
 
 // Returns a single record that summarizes `records`.
-runner::Record summary_of(std::span<const runner::Record> records) {
-  runner::Record summary = {records.front().name.substr(0, kShortTextBytes) + " and " +
-                                std::to_string(records.size() - 1) + " more tests",
-                            std::vector<runner::Attempt>(1), true};
+runner::LedgerRecord summary_of(std::span<const runner::LedgerRecord> records) {
+  runner::LedgerRecord summary = {records.front().name.substr(0, kShortTextBytes) + " and " +
+                                      std::to_string(records.size() - 1) + " more tests",
+                                  std::vector<runner::Attempt>(1), true};
   if (std::any_of(records.begin(), records.end(), is_bad)) {
     summary.attempts[0].report.outcome = runner::Outcome::kFailed;
   }
@@ -662,7 +664,7 @@ runner::Record summary_of(std::span<const runner::Record> records) {
 // messages and outputs. Step 2 keeps these texts only for the first failed tests. Step 3 moves the
 // failed tests to the front, and replaces a growing tail of the list with one summary record. If
 // the records had to be shrunk, the optional `whole` receives their full text.
-std::string pack_records(std::vector<runner::Record> records, std::string* whole) {
+std::string pack_records(std::vector<runner::LedgerRecord> records, std::string* whole) {
   std::string lines = lines_of(records, SIZE_MAX);
   std::optional<std::string> packed = pack_whole(lines);
   if (packed) {
@@ -679,7 +681,7 @@ std::string pack_records(std::vector<runner::Record> records, std::string* whole
     packed = pack_whole(std::string(kPartial) + lines_of(records, kShortTextBytes));
   }
   std::stable_partition(records.begin(), records.end(), is_bad);
-  const std::span<const runner::Record> all = records;
+  const std::span<const runner::LedgerRecord> all = records;
   for (size_t count = all.size() * 3 / 4; !packed; count = count * 3 / 4) {
     packed = pack_whole(std::string(kPartial) + lines_of(all.first(count), kShortTextBytes) +
                         lines_of(std::vector{summary_of(all.subspan(count))}, kShortTextBytes));
@@ -689,10 +691,10 @@ std::string pack_records(std::vector<runner::Record> records, std::string* whole
 
 bool is_partial(std::string_view packed) { return unpack(packed).starts_with(kPartial); }
 
-std::vector<runner::Record> unpack_records(std::string_view packed) {
+std::vector<runner::LedgerRecord> unpack_records(std::string_view packed) {
   const std::string lines = unpack(packed);
   std::string_view text = lines;
-  std::vector<runner::Record> records;
+  std::vector<runner::LedgerRecord> records;
   while (!text.empty()) {
     const size_t end = std::min(text.find('\n'), text.size());
     boost::system::error_code error;
@@ -701,7 +703,7 @@ std::vector<runner::Record> unpack_records(std::string_view packed) {
     if (error || !value.is_object()) {
       continue;
     }
-    runner::Record& record = records.emplace_back();
+    runner::LedgerRecord& record = records.emplace_back();
     record.name = get_bytes(value.get_object(), "name");
     for (const json::value& each : runner::array_of(value.get_object(), "attempts")) {
       if (each.is_object()) {

@@ -8,8 +8,8 @@
 // (docs/guide/workers.md). The other fields describe the tests of `quorate test`, so that a worker
 // applies the same rules as a local run.
 //
-// Shared holds the settings that are common to all tasks of a run. The cluster sends it once per
-// run in each response that leases tasks, instead of repeating it in every payload.
+// RunPayload holds the settings that are common to all tasks of a run. The cluster sends it once
+// per run in each response that leases tasks, instead of repeating it in every payload.
 #pragma once
 
 #include <cstdint>
@@ -49,7 +49,7 @@ struct Payload {
 };
 
 // A command that prepares the uploaded files on a worker before the first task, such as `npm ci`.
-struct Setup {
+struct SetupCommand {
   std::string command;  // for the shell; empty: none
   std::string folder;
   // Dependency lock files, such as package-lock.json. As long as they are unchanged, the worker can
@@ -60,7 +60,7 @@ struct Setup {
   std::vector<std::string> keeps;
 };
 
-struct Shared {
+struct RunPayload {
   std::string folder;                    // default working directory
   std::vector<std::string> environment;  // "NAME=value", added to the worker's environment
   std::vector<std::string> pytest;       // the command that starts a pytest worker
@@ -70,25 +70,25 @@ struct Shared {
   // The path of a temporary file on the machine that submits the tests. If a worker finds this
   // file, both share a filesystem, so the project's files need not be uploaded to that worker.
   std::string marker;
-  std::string key;  // pre-shared key for KeyedStream connections
+  std::string key;  // pre-shared key for PskStream connections
   bool drops_output_of_successes = false;
-  Setup setup = {};
+  SetupCommand setup = {};
 };
 
 [[nodiscard]] std::string to_json(const Payload& payload);
 [[nodiscard]] Result<Payload> read_payload(std::string_view text);
-[[nodiscard]] std::string to_json(const Shared& shared);
-[[nodiscard]] Result<Shared> read_shared(std::string_view text);
+[[nodiscard]] std::string to_json(const RunPayload& shared);
+[[nodiscard]] Result<RunPayload> read_shared(std::string_view text);
 
 // Encodes the results of a task with several tests, for use as the task's output. Start times are
 // relative to the start of the task. If the encoding exceeds the size limit of a task result,
 // messages and outputs are shortened. If it is still too large, results are dropped, those of
 // passed tests first. Whenever anything is left out, `*whole` receives the complete results as JSON
 // lines.
-[[nodiscard]] std::string pack_records(std::vector<runner::Record> records,
+[[nodiscard]] std::string pack_records(std::vector<runner::LedgerRecord> records,
                                        std::string* whole = nullptr);
 [[nodiscard]] bool is_partial(std::string_view packed);
-[[nodiscard]] std::vector<runner::Record> unpack_records(std::string_view packed);
+[[nodiscard]] std::vector<runner::LedgerRecord> unpack_records(std::string_view packed);
 
 // Returns the client's environment variables to forward to its tasks, as "NAME=value". `which` is
 // "all", "none" or a comma-separated list. "all" omits cluster credentials and variables specific

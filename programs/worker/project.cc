@@ -23,7 +23,8 @@ namespace {
 namespace fs = std::filesystem;
 
 constexpr uint64_t kBytesMax = uint64_t{8} << 30U;
-constexpr std::string_view kMarker = ".quorate-";  // the name of each Marker file starts with this
+constexpr std::string_view kMarker =
+    ".quorate-";  // the name of each SharedFolderProbe file starts with this
 
 bool is_part_of_build(const fs::path& path) {
   const std::string extension = path.extension().string();
@@ -57,7 +58,7 @@ std::set<std::string> files_of_git(const fs::path& folder, bool only_tracked = f
   runner::Command command;
   command.words = {"sh", "-c", "exec git -C \"$0\" ls-files $1 --exclude-standard -z 2>/dev/null",
                    folder.string(), only_tracked ? "--cached" : "--cached --others"};
-  const Result<runner::Captured> listed = runner::capture(command);
+  const Result<runner::CapturedOutput> listed = runner::capture(command);
   std::set<std::string> paths;
   if (!listed.ok() || listed->ending.exit_code != 0) {
     return paths;
@@ -251,7 +252,7 @@ Status check_links(const std::set<std::string>& paths, const std::string& top,
 
 }  // namespace
 
-Marker::Marker() {
+SharedFolderProbe::SharedFolderProbe() {
   std::error_code error;
   const fs::path path =
       fs::current_path(error) / (std::string(kMarker) + client::new_idempotency_key());
@@ -260,7 +261,7 @@ Marker::Marker() {
   }
 }
 
-Marker::~Marker() {
+SharedFolderProbe::~SharedFolderProbe() {
   std::error_code error;
   fs::remove(path_, error);
 }
@@ -353,14 +354,14 @@ constexpr std::string_view kProjectFile = "quorate-test.json";
 constexpr std::string_view kProjectLists[] = {"test", "lock", "keep", "send", "omit"};
 
 // A known package manager: its lock file, its install command and the directory that it creates.
-struct Installer {
+struct PackageInstaller {
   std::string_view tools;
   const char* lock;
   const char* manifest;
   const char* command;
   const char* folder;
 };
-constexpr Installer kInstallers[] = {
+constexpr PackageInstaller kInstallers[] = {
     {"pytest", "uv.lock", "pyproject.toml", "uv sync --frozen", ".venv"},
     {"jest vitest", "package-lock.json", "package.json", "npm ci", "node_modules"}};
 
@@ -427,13 +428,13 @@ Result<boost::json::object> read_project_file(const fs::path& folder) {
 
 // Returns the command that prepares the project on a worker, such as `npm ci`. Returns nullopt if
 // the directory has neither a configured setup nor a known package manager.
-Result<std::optional<Setup>> find_setup(const fs::path& folder, const std::string& tool) {
+Result<std::optional<SetupCommand>> find_setup(const fs::path& folder, const std::string& tool) {
   if (has_file(folder, kProjectFile)) {
     const Result<boost::json::object> fields = read_project_file(folder);
     RETURN_IF_ERROR(fields);
-    const Setup setup = {runner::text_of(*fields, "setup"), folder,
-                         runner::texts_of(runner::array_of(*fields, "lock")),
-                         runner::texts_of(runner::array_of(*fields, "keep"))};
+    const SetupCommand setup = {runner::text_of(*fields, "setup"), folder,
+                                runner::texts_of(runner::array_of(*fields, "lock")),
+                                runner::texts_of(runner::array_of(*fields, "keep"))};
     if (setup.locks.empty() != setup.keeps.empty() ||
         (setup.command.empty() && !setup.locks.empty())) {
       return wrong_project(
@@ -448,15 +449,16 @@ Result<std::optional<Setup>> find_setup(const fs::path& folder, const std::strin
       return std::optional(setup);
     }
   }
-  for (const Installer& each : kInstallers) {
+  for (const PackageInstaller& each : kInstallers) {
     const bool is_of_tool =
         (" " + std::string(each.tools) + " ").find(" " + tool + " ") != std::string::npos;
     if (is_of_tool && has_file(folder, each.lock) && has_file(folder, each.manifest) &&
         has_file(folder, each.folder)) {
-      return std::optional(Setup{each.command, folder, {each.lock, each.manifest}, {each.folder}});
+      return std::optional(
+          SetupCommand{each.command, folder, {each.lock, each.manifest}, {each.folder}});
     }
   }
-  return std::optional<Setup>();
+  return std::optional<SetupCommand>();
 }
 
 // Derives the arguments of `quorate test` from the "test" script in package.json. Fails if the
@@ -510,7 +512,7 @@ Result<Project> find_project(const std::string& tool) {
     if (has_setup) {
       continue;
     }
-    const Result<std::optional<Setup>> setup = find_setup(folder, tool);
+    const Result<std::optional<SetupCommand>> setup = find_setup(folder, tool);
     RETURN_IF_ERROR(setup);
     if (*setup) {
       has_setup = true;

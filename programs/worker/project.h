@@ -15,12 +15,12 @@ namespace quorate::worker {
 
 // A temporary hidden file in the current directory. A worker that can see it shares the client's
 // filesystem and needs no upload.
-class Marker {
+class SharedFolderProbe {
  public:
-  Marker();
-  ~Marker();
-  Marker(const Marker&) = delete;
-  Marker& operator=(const Marker&) = delete;
+  SharedFolderProbe();
+  ~SharedFolderProbe();
+  SharedFolderProbe(const SharedFolderProbe&) = delete;
+  SharedFolderProbe& operator=(const SharedFolderProbe&) = delete;
   // Returns the path of the marker file, or "" if the directory is not writable. Without a marker,
   // workers assume that they share the client's filesystem, and request no upload.
   [[nodiscard]] const std::string& path() const { return path_; }
@@ -65,8 +65,8 @@ struct ProjectParts {
 [[nodiscard]] BundleFile describe(const std::string& path);
 
 struct Project {
-  std::string root;  // top directory of the files that workers need
-  Setup setup;       // from quorate-test.json, or from a lock file
+  std::string root;    // top directory of the files that workers need
+  SetupCommand setup;  // from quorate-test.json, or from a lock file
   IgnoredFiles ignored = {};
 };
 

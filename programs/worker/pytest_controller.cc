@@ -17,7 +17,7 @@ namespace quorate::worker {
 namespace {
 
 // Returns the exit code of `quorate test` for the case that pytest exited without running tests.
-TestExit exit_without_tests(const runner::Ending& ending) {
+TestExit exit_without_tests(const runner::ProcessExit& ending) {
   constexpr TestExit kExits[] = {TestExit::kPassed,         TestExit::kFailed, TestExit::kFailed,
                                  TestExit::kInfrastructure, TestExit::kUsage,  TestExit::kUsage};
   const auto code = static_cast<size_t>(ending.exit_code);
@@ -29,14 +29,15 @@ TestExit exit_without_tests(const runner::Ending& ending) {
 
 }  // namespace
 
-PytestController::PytestController(Options options, runner::Signals& signals, Display& display)
+PytestController::PytestController(Options options, runner::Signals& signals,
+                                   ProgressDisplay& display)
     : options_(std::move(options)),
       signals_(signals),
       display_(display),
       machine_(machine_options(), [this](const runner::Event& event) { handle_event(event); }) {}
 
-runner::MachineOptions PytestController::machine_options() {
-  runner::MachineOptions machine;
+runner::ProcessPoolOptions PytestController::machine_options() {
+  runner::ProcessPoolOptions machine;
   machine.environment = runner::inherited_environment();
   machine.environment["QUORATE_PYTEST_CONTROLLER"] =
       std::string(options_.is_remote ? "cluster" : "local") + (options_.divides ? " divide" : "") +
@@ -78,7 +79,7 @@ std::optional<TestExit> PytestController::open() {
   return exit_without_tests(ended_->ending);
 }
 
-void PytestController::write_results(const runner::Ledger& ledger) {
+void PytestController::write_results(const runner::TestLedger& ledger) {
   const std::string results = runner::json_lines({}, ledger.records());
   const std::pair<const char*, std::string_view> files[] = {{"/logs", logs_},
                                                             {"/results", results}};
@@ -91,7 +92,7 @@ void PytestController::write_results(const runner::Ledger& ledger) {
   }
 }
 
-std::vector<std::string> PytestController::find_unconfirmed(const runner::Ledger& ledger) {
+std::vector<std::string> PytestController::find_unconfirmed(const runner::TestLedger& ledger) {
   write_results(ledger);
   if (stopped_ || ended_) {
     return {};
@@ -105,7 +106,7 @@ std::vector<std::string> PytestController::find_unconfirmed(const runner::Ledger
   return std::exchange(unconfirmed_, {}).value_or(std::vector<std::string>());
 }
 
-std::optional<TestExit> PytestController::close(const runner::Ledger& ledger) {
+std::optional<TestExit> PytestController::close(const runner::TestLedger& ledger) {
   write_results(ledger);
   machine_.quit();
   wait([] { return false; });
@@ -127,7 +128,7 @@ void PytestController::wait(const std::function<bool()>& is_done) {
   while (!ended_ && !stopped_ && !is_done()) {
     machine_.turn(options_.deadline);
     const bool is_interrupted = !signals_.drain().empty();
-    if (is_interrupted || runner::Machine::now() >= options_.deadline) {
+    if (is_interrupted || runner::ProcessPool::now() >= options_.deadline) {
       machine_.signal(SIGKILL);
       if (is_interrupted) {
         display_.print("Stopping pytest.\n");
@@ -148,8 +149,8 @@ void PytestController::print_output() {
 
 using runner::Event;
 
-PytestLister::PytestLister(runner::Machine& machine, const runner::Command& command,
-                           const TestOptions& options, const runner::Store& store)
+PytestLister::PytestLister(runner::ProcessPool& machine, const runner::Command& command,
+                           const TestOptions& options, const runner::HistoryStore& store)
     : machine_(machine), command_(command), options_(options), store_(store) {
   machine_.open_pytest(0, command_);
 }
@@ -217,7 +218,7 @@ void PytestLister::take_tests(const Event& event) {
     FleetTask& task = tasks_.emplace_back(plan_pytest_file(file, options_, true));
     task.tests = event.names;
     for (const std::string& name : event.names) {
-      const runner::History* const history = store_.find(suite_of(options_), name);
+      const runner::TestHistory* const history = store_.find(suite_of(options_), name);
       task.task.expected = task.task.expected + (history == nullptr ? Duration() : history->mean);
     }
     problems_.clear();  // the worker imports the file too, and reports the same problems
@@ -227,7 +228,7 @@ void PytestLister::take_tests(const Event& event) {
   problems_.clear();
   std::vector<FleetTask> more = plan_pytest(file, event.names, event.groups, options_);
   for (FleetTask& task : more) {
-    const runner::History* const history = store_.find(suite_of(options_), task.task.name);
+    const runner::TestHistory* const history = store_.find(suite_of(options_), task.task.name);
     task.task.expected = history == nullptr ? Duration() : history->mean;
     tasks_.push_back(std::move(task));
   }

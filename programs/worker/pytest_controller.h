@@ -29,10 +29,11 @@ class PytestController {
     bool is_remote = false;  // the tests run on a cluster
     bool divides = false;    // the tests of a file may run in different processes
     Instant deadline = Instant::never();
-    bool is_plain = false;  // only prepare a run in a single pytest process (runner::PlainRun)
+    bool is_plain =
+        false;  // only prepare a run in a single pytest process (runner::SingleProcessRun)
   };
 
-  PytestController(Options options, runner::Signals& signals, Display& display);
+  PytestController(Options options, runner::Signals& signals, ProgressDisplay& display);
 
   // Waits until pytest is configured. Returns an exit code if no tests will run, because the
   // command line is invalid or only asks for a listing.
@@ -44,10 +45,10 @@ class PytestController {
   // log. Their fixture teardown may have failed unnoticed, so they must run again. This function
   // waits for the controller's pytest process to list these tests. If the run is stopped during the
   // wait, the result is empty, and close() returns the exit code.
-  [[nodiscard]] std::vector<std::string> find_unconfirmed(const runner::Ledger& ledger);
+  [[nodiscard]] std::vector<std::string> find_unconfirmed(const runner::TestLedger& ledger);
   // Passes the results to pytest and waits until it has written its reports and run its final
   // checks. Returns an exit code if that was cut short, for example by a signal or the deadline.
-  [[nodiscard]] std::optional<TestExit> close(const runner::Ledger& ledger);
+  [[nodiscard]] std::optional<TestExit> close(const runner::TestLedger& ledger);
 
   // Valid after open(): the environment variable ("NAME=value") that passes the prepared pytest
   // configuration to each worker process.
@@ -56,18 +57,18 @@ class PytestController {
   [[nodiscard]] const std::string& root() const { return root_; }
   // Valid after close(). Set if pytest exited with an error although no test failed, for example
   // because a plugin's final check failed.
-  [[nodiscard]] const std::optional<runner::Report>& failure() const { return failure_; }
+  [[nodiscard]] const std::optional<runner::AttemptReport>& failure() const { return failure_; }
 
  private:
-  [[nodiscard]] runner::MachineOptions machine_options();
+  [[nodiscard]] runner::ProcessPoolOptions machine_options();
   void handle_event(const runner::Event& event);
-  void write_results(const runner::Ledger& ledger);
+  void write_results(const runner::TestLedger& ledger);
   void wait(const std::function<bool()>& is_done);
   void print_output();
 
   const Options options_;
   runner::Signals& signals_;
-  Display& display_;
+  ProgressDisplay& display_;
   std::string variable_;
   std::string root_;
   std::string logs_;
@@ -75,8 +76,8 @@ class PytestController {
   std::optional<std::vector<std::string>> unconfirmed_;
   std::optional<TestExit> stopped_;  // set by a signal, the deadline or a full disk
   std::optional<runner::Event> ended_;
-  std::optional<runner::Report> failure_;
-  runner::Machine machine_;
+  std::optional<runner::AttemptReport> failure_;
+  runner::ProcessPool machine_;
 };
 
 // Collects the tests of a project file by file in one local pytest process, so that the cluster can
@@ -84,15 +85,15 @@ class PytestController {
 class PytestLister {
  public:
   // Starts the process. `machine`, `options` and `store` must outlive the lister.
-  PytestLister(runner::Machine& machine, const runner::Command& command, const TestOptions& options,
-               const runner::Store& store);
+  PytestLister(runner::ProcessPool& machine, const runner::Command& command,
+               const TestOptions& options, const runner::HistoryStore& store);
 
   void handle_event(const runner::Event& event);
 
   // These two functions return what was found since the last call: the tasks to submit, and the
   // results that arose while collecting, such as an import error.
   [[nodiscard]] std::vector<FleetTask> take_tasks() { return std::exchange(tasks_, {}); }
-  [[nodiscard]] std::vector<std::pair<std::string, runner::Report>> take_results() {
+  [[nodiscard]] std::vector<std::pair<std::string, runner::AttemptReport>> take_results() {
     return std::exchange(results_, {});
   }
   [[nodiscard]] bool has_files() const { return has_files_; }
@@ -113,19 +114,19 @@ class PytestLister {
   void take_tests(const runner::Event& event);
   void ask();
 
-  runner::Machine& machine_;
+  runner::ProcessPool& machine_;
   const runner::Command command_;
   const TestOptions& options_;
-  const runner::Store& store_;
+  const runner::HistoryStore& store_;
   std::vector<std::string> files_;
   size_t next_ = 0;  // index of the next file to collect
   bool is_listing_ = false;
   bool has_files_ = false;
   bool has_ended_ = false;
   // Errors and skips that pytest reported while collecting the current file.
-  std::vector<std::pair<std::string, runner::Report>> problems_;
+  std::vector<std::pair<std::string, runner::AttemptReport>> problems_;
   std::vector<FleetTask> tasks_;
-  std::vector<std::pair<std::string, runner::Report>> results_;
+  std::vector<std::pair<std::string, runner::AttemptReport>> results_;
   std::optional<runner::Event> failure_;
 };
 

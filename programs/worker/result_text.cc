@@ -108,7 +108,7 @@ bool is_place(std::string_view text) {
 
 }  // namespace
 
-std::string message_of(const runner::Report& report) {
+std::string message_of(const runner::AttemptReport& report) {
   std::string first = report.message;
   std::replace(first.begin(), first.end(), '\n', ' ');
   std::string text = report.place + (report.place.empty() ? "" : ": ") + first;
@@ -125,7 +125,7 @@ std::string message_of(const runner::Report& report) {
   return text;
 }
 
-void read_message(std::string_view text, runner::Report& report) {
+void read_message(std::string_view text, runner::AttemptReport& report) {
   const size_t end = std::min(text.find('\n'), text.size());
   std::string_view first = text.substr(0, end);
   report.detail = text.substr(std::min(end + 1, text.size()));

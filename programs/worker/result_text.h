@@ -28,8 +28,8 @@ inline constexpr size_t kMessageBytesMax = 4 * 1024;
 
 // Formats a report as a human-readable message. The first line has the form "file.cc:12: message",
 // and Report::detail follows on the next lines.
-[[nodiscard]] std::string message_of(const runner::Report& report);
+[[nodiscard]] std::string message_of(const runner::AttemptReport& report);
 // The inverse of message_of(): sets place, message and detail.
-void read_message(std::string_view text, runner::Report& report);
+void read_message(std::string_view text, runner::AttemptReport& report);
 
 }  // namespace quorate::worker

@@ -19,9 +19,9 @@ namespace quorate::worker {
 namespace {
 
 namespace fs = std::filesystem;
-using runner::FilePart;
-using runner::Found;
-using runner::History;
+using runner::DiscoveredTests;
+using runner::FileShard;
+using runner::TestHistory;
 
 // With --divide, slow pytest files are split to balance the parallel test processes (slots). A file
 // is split if it takes longer than 1/kSharesPerSlot of one slot's share of the total test time.
@@ -78,7 +78,7 @@ Result<runner::CtestOptions> ctest_options(const TestOptions& options) {
   return ctest;
 }
 
-Result<Found> find_programs(const TestOptions& options, const std::string& folder) {
+Result<DiscoveredTests> find_programs(const TestOptions& options, const std::string& folder) {
   runner::ProgramOptions programs;
   for (const std::string& word : options.words) {
     (word.starts_with("-") ? programs.arguments : programs.programs).push_back(word);
@@ -92,7 +92,7 @@ Result<Found> find_programs(const TestOptions& options, const std::string& folde
   return runner::find_gtest(programs);
 }
 
-Result<Found> find_list(const TestOptions& options) {
+Result<DiscoveredTests> find_list(const TestOptions& options) {
   if (options.words.size() != 1) {
     return Status(Code::kInvalidArgument,
                   "'quorate test list' needs one file, with one command per line");
@@ -101,15 +101,15 @@ Result<Found> find_list(const TestOptions& options) {
   if (!text.ok()) {
     return Status(Code::kInvalidArgument, text.status().message());
   }
-  const Result<Found> found = runner::read_list(*text, options.time_limit);
+  const Result<DiscoveredTests> found = runner::read_list(*text, options.time_limit);
   if (!found.ok()) {
     return found.status().saying(options.words[0] + ", " + found.status().message());
   }
   return found;
 }
 
-Result<Found> find_suites(const runner::Adapter& adapter, const TestOptions& options,
-                          uint32_t parts) {
+Result<DiscoveredTests> find_suites(const runner::Adapter& adapter, const TestOptions& options,
+                                    uint32_t parts) {
   if (options.time_limit != Duration()) {
     return Status(Code::kInvalidArgument, "--timeout does not work with " + options.tool +
                                               ": use that tool's timeout, or --deadline");
@@ -151,18 +151,18 @@ std::vector<std::string> pytest_program(const TestOptions& options) {
 
 std::string file_of(std::string_view test) { return std::string(test.substr(0, test.find("::"))); }
 
-using Tests = std::vector<std::pair<std::string, const History*>>;
+using Tests = std::vector<std::pair<std::string, const TestHistory*>>;
 
 // Splits a file's tests, as known from earlier runs, into parts whose expected duration is at most
 // `max`. The last part is defined as all tests that are in no other part, so it includes new tests.
-std::vector<FilePart> divide(const std::string& file, const Tests& tests, Duration max) {
-  std::vector<FilePart> parts = {{file, {}, false, {}, 0, {}}};
+std::vector<FileShard> divide(const std::string& file, const Tests& tests, Duration max) {
+  std::vector<FileShard> parts = {{file, {}, false, {}, 0, {}}};
   std::set<std::string> groups;
   for (const auto& [name, history] : tests) {
     if (parts.back().expected > Duration() && parts.back().expected + history->mean > max) {
       parts.push_back({file, {}, false, {}, 0, {}});
     }
-    FilePart& part = parts.back();
+    FileShard& part = parts.back();
     part.names.push_back(name);
     part.expected = part.expected + history->mean;
     ++part.tests;
@@ -172,13 +172,13 @@ std::vector<FilePart> divide(const std::string& file, const Tests& tests, Durati
   // Do not split a file that uses xdist_group markers, because the tests of such a group must not
   // run concurrently.
   if (!groups.empty()) {
-    FilePart whole = {file, {}, false, {}, tests.size(), {groups.begin(), groups.end()}};
-    for (const FilePart& part : parts) {
+    FileShard whole = {file, {}, false, {}, tests.size(), {groups.begin(), groups.end()}};
+    for (const FileShard& part : parts) {
       whole.expected = whole.expected + part.expected;
     }
     return {whole};
   }
-  FilePart& last = parts.back();
+  FileShard& last = parts.back();
   last.names.clear();
   for (size_t at = 0; at + 1 < parts.size(); ++at) {
     last.names.insert(last.names.end(), parts[at].names.begin(), parts[at].names.end());
@@ -187,23 +187,23 @@ std::vector<FilePart> divide(const std::string& file, const Tests& tests, Durati
   return parts;
 }
 
-// Groups the test names in `only` by file, and returns one FilePart per file. A name without "::"
+// Groups the test names in `only` by file, and returns one FileShard per file. A name without "::"
 // selects a whole file.
-std::vector<FilePart> chosen_parts(const std::vector<std::string>& files,
-                                   const std::vector<std::string>& only) {
-  std::map<std::string, FilePart> parts;
+std::vector<FileShard> chosen_parts(const std::vector<std::string>& files,
+                                    const std::vector<std::string>& only) {
+  std::map<std::string, FileShard> parts;
   for (const std::string& name : only) {
     const std::string file = file_of(name);
     if (std::find(files.begin(), files.end(), file) == files.end()) {
       continue;
     }
-    FilePart& part = parts[file];
+    FileShard& part = parts[file];
     part.file = file;
     if (name != file) {
       part.names.push_back(name);
     }
   }
-  std::vector<FilePart> all;
+  std::vector<FileShard> all;
   for (auto& [file, part] : parts) {
     if (std::find(only.begin(), only.end(), file) != only.end()) {
       part.names.clear();
@@ -216,7 +216,8 @@ std::vector<FilePart> chosen_parts(const std::vector<std::string>& files,
 
 }  // namespace
 
-Result<Found> find_tests(const TestOptions& options, const std::string& folder, uint32_t parts) {
+Result<DiscoveredTests> find_tests(const TestOptions& options, const std::string& folder,
+                                   uint32_t parts) {
   if (const runner::Adapter* const adapter = runner::find_adapter(options.tool)) {
     return find_suites(*adapter, options, parts);
   }
@@ -257,7 +258,8 @@ std::string suite_of(const TestOptions& options) {
   return options.tool;
 }
 
-void prepare(Found& found, const TestOptions& options, const runner::Store& store) {
+void prepare(DiscoveredTests& found, const TestOptions& options,
+             const runner::HistoryStore& store) {
   const std::string suite = suite_of(options);
   std::vector<bool> wanted(found.tests.size(), true);
   if (options.only) {
@@ -277,7 +279,7 @@ void prepare(Found& found, const TestOptions& options, const runner::Store& stor
   }
   found.tests = runner::select(std::move(found.tests), std::move(wanted));
   for (runner::Test& test : found.tests) {
-    const History* const history = store.find(suite, test.name);
+    const TestHistory* const history = store.find(suite, test.name);
     if (history != nullptr) {
       test.expected = history->mean;
     }
@@ -310,7 +312,8 @@ Result<runner::Command> pytest_command(const TestOptions& options, const std::st
   return command;
 }
 
-Result<Found> plan_plain_pytest(const TestOptions& options, const runner::PlainRun& plain) {
+Result<DiscoveredTests> plan_plain_pytest(const TestOptions& options,
+                                          const runner::SingleProcessRun& plain) {
   if (options.time_limit != Duration()) {
     return Status(Code::kInvalidArgument,
                   "--timeout does not work when all tests run in a single pytest process: use "
@@ -326,7 +329,7 @@ Result<Found> plan_plain_pytest(const TestOptions& options, const runner::PlainR
       {.words = {}, .folder = fs::current_path(error)}, runner::joined(words, options.words));
   suite.command.reports = runner::kReportFile;
   suite.command.environment = {plain.variable};
-  Found found;
+  DiscoveredTests found;
   found.tests.push_back(std::move(suite));
   return found;
 }
@@ -343,8 +346,8 @@ std::vector<std::string> files_of_shard(std::vector<std::string> files,
   return chosen;
 }
 
-std::vector<FilePart> plan_files(const std::vector<std::string>& files, const TestOptions& options,
-                                 const runner::Store& store) {
+std::vector<FileShard> plan_files(const std::vector<std::string>& files, const TestOptions& options,
+                                  const runner::HistoryStore& store) {
   if (options.only) {
     return chosen_parts(files, *options.only);
   }
@@ -355,9 +358,9 @@ std::vector<FilePart> plan_files(const std::vector<std::string>& files, const Te
     total = total + history.mean;
   }
   const Duration max = options.divides ? total / (kSharesPerSlot * options.slots) : total;
-  std::vector<FilePart> parts;
+  std::vector<FileShard> parts;
   for (const std::string& file : files_of_shard(files, options)) {
-    const std::vector<FilePart> more = divide(file, known[file], max);
+    const std::vector<FileShard> more = divide(file, known[file], max);
     parts.insert(parts.end(), more.begin(), more.end());
   }
   return parts;

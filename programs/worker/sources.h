@@ -15,8 +15,8 @@ namespace quorate::worker {
 
 // Finds the tests of any tool except pytest. `folder` is for temporary files. For go, cargo, jest
 // and vitest, the tests are split into roughly `parts` invocations of the tool ("suites").
-[[nodiscard]] Result<runner::Found> find_tests(const TestOptions& options,
-                                               const std::string& folder, uint32_t parts);
+[[nodiscard]] Result<runner::DiscoveredTests> find_tests(const TestOptions& options,
+                                                         const std::string& folder, uint32_t parts);
 
 // Returns true if a rerun of selected tests (`options.only`) can be limited to the packages or
 // files that contain them. A test's name has its package or file before the "::". Used for tools
@@ -30,22 +30,23 @@ namespace quorate::worker {
 [[nodiscard]] std::string build_tree_of(const TestOptions& options);
 
 // Removes the tests that `options` does not select, and sets expected durations from earlier runs.
-void prepare(runner::Found& found, const TestOptions& options, const runner::Store& store);
+void prepare(runner::DiscoveredTests& found, const TestOptions& options,
+             const runner::HistoryStore& store);
 
 // Returns the command that starts a pytest worker. Writes the plugins into `folder`.
 [[nodiscard]] Result<runner::Command> pytest_command(const TestOptions& options,
                                                      const std::string& folder);
 // Returns a plan with one command, which runs all tests in a single, ordinary pytest process.
-[[nodiscard]] Result<runner::Found> plan_plain_pytest(const TestOptions& options,
-                                                      const runner::PlainRun& plain);
+[[nodiscard]] Result<runner::DiscoveredTests> plan_plain_pytest(
+    const TestOptions& options, const runner::SingleProcessRun& plain);
 
 // Returns the files that belong to the shard selected with --shard. The files are sorted first,
 // because a pytest plugin may shuffle them and all shards must agree on the partition.
 [[nodiscard]] std::vector<std::string> files_of_shard(std::vector<std::string> files,
                                                       const TestOptions& options);
 // Splits the files that pytest has collected into parts that may run in parallel.
-[[nodiscard]] std::vector<runner::FilePart> plan_files(const std::vector<std::string>& files,
-                                                       const TestOptions& options,
-                                                       const runner::Store& store);
+[[nodiscard]] std::vector<runner::FileShard> plan_files(const std::vector<std::string>& files,
+                                                        const TestOptions& options,
+                                                        const runner::HistoryStore& store);
 
 }  // namespace quorate::worker

@@ -124,7 +124,7 @@ TEST(packed_output, long_output_is_compressed_or_truncated_and_short_output_stay
 }
 
 TEST(records, outcomes_are_kept_when_the_output_is_too_large) {
-  std::vector<runner::Record> records(3'000);
+  std::vector<runner::LedgerRecord> records(3'000);
   Prng prng(testing::seed(7));
   for (size_t at = 0; at < records.size(); ++at) {
     records[at].name = "test " + std::to_string(at);
@@ -137,7 +137,7 @@ TEST(records, outcomes_are_kept_when_the_output_is_too_large) {
   }
   const std::string packed = pack_records(records);
   EXPECT_LE(packed.size(), kPackedBytesMax);
-  const std::vector<runner::Record> read = unpack_records(packed);
+  const std::vector<runner::LedgerRecord> read = unpack_records(packed);
   ASSERT_EQ(read.size(), records.size());
   EXPECT_EQ(read[2'999].name, "test 2999");
   EXPECT_TRUE(read[2'999].has_failed());
@@ -145,9 +145,9 @@ TEST(records, outcomes_are_kept_when_the_output_is_too_large) {
 }
 
 TEST(records, a_failure_keeps_its_output_when_the_results_exceed_the_size_limit) {
-  std::vector<runner::Record> records(10'000, {"", std::vector<runner::Attempt>(1), true});
+  std::vector<runner::LedgerRecord> records(10'000, {"", std::vector<runner::Attempt>(1), true});
   Prng prng(testing::seed(8));
-  for (runner::Record& record : records) {
+  for (runner::LedgerRecord& record : records) {
     record.name = std::to_string(prng.between(0, INT64_MAX));
   }
   records.back().attempts[0].report = {Outcome::kFailed, {}, "why", "", "", "", "", 0};
@@ -155,7 +155,7 @@ TEST(records, a_failure_keeps_its_output_when_the_results_exceed_the_size_limit)
   const std::string packed = pack_records(records, &whole);
   EXPECT_TRUE(is_partial(packed));
   EXPECT_EQ(unpack_records(whole).size(), records.size());
-  const std::vector<runner::Record> read = unpack_records(packed);
+  const std::vector<runner::LedgerRecord> read = unpack_records(packed);
   EXPECT_EQ(read.front().report().message, "why");
   EXPECT_FALSE(read.back().has_failed());
   EXPECT_TRUE(read.back().name.ends_with(" and " + std::to_string(records.size() - read.size()) +
@@ -163,30 +163,30 @@ TEST(records, a_failure_keeps_its_output_when_the_results_exceed_the_size_limit)
 }
 
 TEST(records, a_test_may_write_any_bytes) {
-  std::vector<runner::Record> records(2);
-  for (runner::Record& record : records) {
+  std::vector<runner::LedgerRecord> records(2);
+  for (runner::LedgerRecord& record : records) {
     record.name = "test \xff";
     record.is_done = true;
     record.attempts.emplace_back().report.output = "caf\xe9";
   }
-  const std::vector<runner::Record> found = unpack_records(pack_records(records));
+  const std::vector<runner::LedgerRecord> found = unpack_records(pack_records(records));
   ASSERT_EQ(found.size(), 2u);
   EXPECT_EQ(found[1].name, records[1].name);
   EXPECT_EQ(found[1].attempts.at(0).report.output, "caf\xe9");
 }
 
 TEST(failure_message, a_failure_message_round_trips_with_its_location_and_details) {
-  runner::Report report;
+  runner::AttemptReport report;
   report.place = "a_test.cc:12";
   report.message = "expected 1, found 2";
   report.detail = "  line 1\n  line 2";
   EXPECT_EQ(message_of(report), "a_test.cc:12: expected 1, found 2\n  line 1\n  line 2");
-  runner::Report read;
+  runner::AttemptReport read;
   read_message(message_of(report), read);
   EXPECT_EQ(read.place, report.place);
   EXPECT_EQ(read.message, report.message);
   EXPECT_EQ(read.detail, report.detail);
-  runner::Report plain;
+  runner::AttemptReport plain;
   read_message("exit code 3: no such file:7", plain);
   EXPECT_EQ(plain.place, "");
   EXPECT_EQ(plain.message, "exit code 3: no such file:7");
@@ -195,7 +195,7 @@ TEST(failure_message, a_failure_message_round_trips_with_its_location_and_detail
 }
 
 template <class T>
-client::Received<T> read_json(const std::string& text) {
+client::DecodedResponse<T> read_json(const std::string& text) {
   return *client::received<T>(client::parse_body(text, "the test"));
 }
 
@@ -229,7 +229,7 @@ TEST(task_results, a_result_survives_the_journal) {
   result.output = std::string("\x1f\x8b\0", 3);
   result.output_size = 1U << 31U;
   const TaskResult read =
-      owned(read_json<verbs::TaskResult>(client::json_of(client::Fields(declared(result)))));
+      owned(read_json<verbs::TaskResult>(client::json_of(client::RequestFields(declared(result)))));
   EXPECT_EQ(read.attempt, result.attempt);
   EXPECT_EQ(read.outcome, result.outcome);
   EXPECT_EQ(read.duration, Duration::millis(1)) << "zero would mean that nothing is known";
@@ -243,7 +243,7 @@ TEST(frames, stdout_and_stderr_are_separated_however_the_bytes_are_chunked) {
   for (const size_t piece : {size_t{1}, size_t{4}, bytes.size()}) {
     std::string out;
     std::string errors;
-    Frames frames;
+    OutputDemuxer frames;
     for (size_t at = 0; at < bytes.size(); at += piece) {
       frames.add(std::string_view(bytes).substr(at, piece),
                  [&](runner::Stream stream, std::string_view part) {
@@ -266,11 +266,11 @@ TEST(rest_of_output, continues_where_the_client_has_stopped) {
     noise += static_cast<char>(prng.between(0, 255));
   }
   for (const std::string& whole : {std::string(), lines.substr(0, 9'000), lines, noise}) {
-    runner::Output output;
+    runner::TruncatedOutput output;
     output.add(whole);
     const std::string kept = unpack(pack(output.text()));
     for (uint64_t from = 0; from <= whole.size(); from += 500) {
-      const Rest rest = rest_of_output(kept, whole.size(), from);
+      const RemainingOutput rest = rest_of_output(kept, whole.size(), from);
       const std::string gap = "\n[... " + std::to_string(rest.missing) + " bytes left out ...]\n";
       const size_t at = rest.missing == 0 ? rest.text.size() : rest.text.rfind(gap);
       ASSERT_LE(at, rest.text.size()) << from;
@@ -324,14 +324,14 @@ TEST(project_files, a_folder_that_vanishes_does_not_hide_other_folders) {
 }
 
 TEST(file_sender, a_suspended_worker_delays_neither_the_others_nor_the_end) {
-  const KeyedServer server([](const std::string&) { return "key"; });
+  const PskServer server([](const std::string&) { return "key"; });
   const testing::Listener suspended;
   const testing::Listener awake;
   FileSender sender("key", [] { return Result<Bundle>(Bundle()); });
   sender.serve(suspended.address, "3-1-50");
   const runner::Descriptor first(accept4(suspended.socket, nullptr, nullptr, SOCK_CLOEXEC));
   sender.serve(awake.address, "3-2-50");
-  const Result<KeyedStream> client =
+  const Result<PskStream> client =
       server.accept(runner::Descriptor(accept4(awake.socket, nullptr, nullptr, SOCK_CLOEXEC)));
   ASSERT_TRUE(client.ok()) << client.status().message();
   EXPECT_EQ(client->run(), "3");
@@ -351,7 +351,7 @@ TEST(file_sender, a_suspended_worker_delays_the_end_of_a_run_by_seconds) {
 
 // A server that runs alongside the tests may write its log into the project.
 TEST(file_sender, a_growing_file_is_sent_with_the_size_it_had_when_listed) {
-  const KeyedServer server([](const std::string&) { return "key"; });
+  const PskServer server([](const std::string&) { return "key"; });
   const testing::Listener worker;
   const std::string file = ::testing::TempDir() + "quorate_log_" + std::to_string(getpid());
   std::ofstream(file) << "12";
@@ -362,7 +362,7 @@ TEST(file_sender, a_growing_file_is_sent_with_the_size_it_had_when_listed) {
     return Result<Bundle>(Bundle{{::testing::TempDir()}, {{file, digest, 1, false, ""}}});
   });
   sender.serve(worker.address, "3-1-50");
-  const Result<KeyedStream> client =
+  const Result<PskStream> client =
       server.accept(runner::Descriptor(accept4(worker.socket, nullptr, nullptr, SOCK_CLOEXEC)));
   ASSERT_TRUE(client.ok()) << client.status().message();
   EXPECT_EQ(*client->receive(), "wanted");
@@ -376,7 +376,7 @@ TEST(file_sender, a_growing_file_is_sent_with_the_size_it_had_when_listed) {
 }
 
 TEST(file_sender, rescans_the_files_after_a_worker_has_refused_one) {
-  const KeyedServer server([](const std::string&) { return "key"; });
+  const PskServer server([](const std::string&) { return "key"; });
   const testing::Listener worker;
   const std::string file = ::testing::TempDir() + "quorate_file_sender";
   std::ofstream(file) << "1";
@@ -387,7 +387,7 @@ TEST(file_sender, rescans_the_files_after_a_worker_has_refused_one) {
   });
   sender.serve(worker.address, "3-1-50");
   for (const std::string digest : {"digest1", "digest2"}) {
-    const Result<KeyedStream> client =
+    const Result<PskStream> client =
         server.accept(runner::Descriptor(accept4(worker.socket, nullptr, nullptr, SOCK_CLOEXEC)));
     ASSERT_TRUE(client.ok()) << client.status().message();
     EXPECT_EQ(*client->receive(), "wanted");

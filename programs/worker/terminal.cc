@@ -85,18 +85,19 @@ constexpr Duration kReportEvery = Duration::seconds(30);
 
 }  // namespace
 
-Display::Display(const runner::Progress& run, Terminal& terminal, Instant now)
+ProgressDisplay::ProgressDisplay(const runner::Progress& run, Terminal& terminal, Instant now)
     : terminal_(terminal),
       tty_(terminal.info()),
       screen_(run, tty_, now),
       next_(now + (tty_.is_terminal ? kFrame : kReportEvery)) {}
 
-void Display::open() {
+void ProgressDisplay::open() {
   is_open_ = true;
   terminal_.draw(screen_.opening() + (tty_.is_terminal ? "\n" : ""), "");
 }
 
-void Display::show(Instant now, const std::vector<runner::RecordId>& tests, std::string text) {
+void ProgressDisplay::show(Instant now, const std::vector<runner::RecordId>& tests,
+                           std::string text) {
   for (const runner::RecordId test : tests) {
     text += screen_.update_text(test);
   }
@@ -116,7 +117,7 @@ void Display::show(Instant now, const std::vector<runner::RecordId>& tests, std:
   }
 }
 
-void Display::close(Instant now) {
+void ProgressDisplay::close(Instant now) {
   terminal_.draw((tty_.is_terminal ? "" : "quorate: ") + screen_.summary(now), "");
 }
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Terminal: prints scrolling text above a status area that is redrawn in place. Display uses it to
-// show the progress of a run.
+// Terminal: prints scrolling text above a status area that is redrawn in place. ProgressDisplay
+// uses it to show the progress of a run.
 #pragma once
 
 #include <cstddef>
@@ -36,10 +36,10 @@ class Terminal {
 };
 
 // Keeps a terminal up to date while tests run, locally or on a cluster.
-class Display {
+class ProgressDisplay {
  public:
   // `run` and `terminal` must outlive the display.
-  Display(const runner::Progress& run, Terminal& terminal, Instant now);
+  ProgressDisplay(const runner::Progress& run, Terminal& terminal, Instant now);
 
   // Prints the opening line of the run.
   void open();
@@ -52,12 +52,12 @@ class Display {
 
   // Returns when show() should be called again.
   [[nodiscard]] Instant next() const { return next_; }
-  [[nodiscard]] const runner::Screen& screen() const { return screen_; }
+  [[nodiscard]] const runner::ScreenFormatter& screen() const { return screen_; }
 
  private:
   Terminal& terminal_;
   const runner::TerminalInfo tty_;
-  runner::Screen screen_;
+  runner::ScreenFormatter screen_;
   Instant next_;
   bool is_open_ = false;
 };

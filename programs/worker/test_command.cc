@@ -55,7 +55,8 @@ void print(const PastResult& result, bool with_output) {
 }  // namespace
 
 // quorate test results: prints the results of an earlier run in this directory.
-Result<TestExit> show_results(const runner::Store& store, const std::vector<std::string>& words) {
+Result<TestExit> show_results(const runner::HistoryStore& store,
+                              const std::vector<std::string>& words) {
   std::string id;
   std::string view;
   for (const std::string& word : words) {
@@ -101,21 +102,21 @@ Result<TestExit> show_results(const runner::Store& store, const std::vector<std:
 
 // Implements `quorate test flaky`, which lists the tests that have failed and then passed on a
 // retry. With a cluster, it uses the cluster's history, which includes other people's runs.
-Result<TestExit> show_flaky(const runner::Store& store, const TestOptions& options) {
-  struct Flaky {
+Result<TestExit> show_flaky(const runner::HistoryStore& store, const TestOptions& options) {
+  struct FlakyTest {
     std::string name;
     uint64_t flakes = 0;
     uint64_t runs = 1;
   };
   const Result<std::optional<client::Options>> cluster = cluster_of(options);
   RETURN_IF_ERROR(cluster);
-  std::vector<Flaky> tests;
+  std::vector<FlakyTest> tests;
   for (const std::string& suite : store.suites()) {
     if (*cluster) {
       const auto add = [&tests](const verbs::HistoryView& test) {
         tests.push_back({std::string(test.name), test.flakes, std::max<uint64_t>(test.runs, 1)});
       };
-      RETURN_IF_ERROR(Calls(**cluster).history(options.pool, cluster_suite(suite), true, add));
+      RETURN_IF_ERROR(TaskClient(**cluster).history(options.pool, cluster_suite(suite), true, add));
       continue;
     }
     for (const auto& [name, history] : store.tests_of(suite)) {
@@ -124,10 +125,10 @@ Result<TestExit> show_flaky(const runner::Store& store, const TestOptions& optio
       }
     }
   }
-  std::stable_sort(tests.begin(), tests.end(), [](const Flaky& a, const Flaky& b) {
+  std::stable_sort(tests.begin(), tests.end(), [](const FlakyTest& a, const FlakyTest& b) {
     return a.flakes * b.runs > b.flakes * a.runs;
   });
-  for (const Flaky& test : tests) {
+  for (const FlakyTest& test : tests) {
     std::cout << "flaky in " << test.flakes << " of " << test.runs << " runs  " << test.name
               << "\n";
   }
@@ -140,8 +141,8 @@ Result<TestExit> show_flaky(const runner::Store& store, const TestOptions& optio
 namespace {
 
 namespace fs = std::filesystem;
-using runner::Found;
-using runner::Store;
+using runner::DiscoveredTests;
+using runner::HistoryStore;
 using Words = std::vector<std::string>;
 
 constexpr std::string_view kHelp =
@@ -217,21 +218,21 @@ int fail_without_tests(const TestOptions& options) {
 }
 
 // A temporary directory for the files of the run.
-class Scratch {
+class ScratchFolder {
  public:
-  Scratch() {
+  ScratchFolder() {
     std::error_code error;  // $TMPDIR may name a folder that does not exist
     std::string path = (fs::temp_directory_path(error) / "quorate-test-XXXXXX").string();
     path_ = error || mkdtemp(path.data()) == nullptr ? "" : path;
   }
-  ~Scratch() {
+  ~ScratchFolder() {
     std::error_code error;
     if (!path_.empty()) {
       fs::remove_all(path_, error);
     }
   }
-  Scratch(const Scratch&) = delete;
-  Scratch& operator=(const Scratch&) = delete;
+  ScratchFolder(const ScratchFolder&) = delete;
+  ScratchFolder& operator=(const ScratchFolder&) = delete;
   [[nodiscard]] const std::string& path() const { return path_; }
 
  private:
@@ -263,8 +264,8 @@ bool write_report(const std::string& path, const std::string& text) {
   return static_cast<bool>(file);
 }
 
-runner::Record record_of(const runner::PastResult& result) {
-  runner::Report report;
+runner::LedgerRecord record_of(const runner::PastResult& result) {
+  runner::AttemptReport report;
   report.outcome = runner::Outcome::kFailed;
   for (size_t number = 0; number < runner::kOutcomes; ++number) {
     const auto outcome = static_cast<runner::Outcome>(number);
@@ -277,7 +278,7 @@ runner::Record record_of(const runner::PastResult& result) {
   report.message = result.message;
   report.detail = result.detail;
   report.output = result.output;
-  runner::Record record = {result.test, {{std::move(report), 0, {}}}, true};
+  runner::LedgerRecord record = {result.test, {{std::move(report), 0, {}}}, true};
   if (result.is_flaky) {
     record.attempts.insert(record.attempts.begin(), record.attempts.front());
     record.attempts.front().report.outcome = runner::Outcome::kFailed;
@@ -288,7 +289,7 @@ runner::Record record_of(const runner::PastResult& result) {
 // For `quorate test rerun`: copies the results of the interrupted run into `records`, except for
 // tests that have a newer result. Prints the failures among the copied results, and returns true if
 // there are no such failures.
-bool recall(const TestOptions& options, std::vector<runner::Record>& records) {
+bool recall(const TestOptions& options, std::vector<runner::LedgerRecord>& records) {
   std::map<std::string, size_t> newer;
   for (size_t at = 0; at < records.size(); ++at) {
     newer[records[at].name] = at;
@@ -308,8 +309,8 @@ bool recall(const TestOptions& options, std::vector<runner::Record>& records) {
   return has_passed;
 }
 
-runner::RunFacts facts_of(const TestOptions& options, const Store& store) {
-  runner::RunFacts facts;
+runner::RunMetadata facts_of(const TestOptions& options, const HistoryStore& store) {
+  runner::RunMetadata facts;
   facts.id = store.next_run();
   facts.command = "quorate test";
   for (const std::string& word : options.given) {
@@ -321,8 +322,8 @@ runner::RunFacts facts_of(const TestOptions& options, const Store& store) {
 }
 
 // Writes the requested reports and returns the exit code.
-int publish(const TestOptions& options, const runner::RunFacts& facts,
-            const std::vector<runner::Record>& records, TestExit exit) {
+int publish(const TestOptions& options, const runner::RunMetadata& facts,
+            const std::vector<runner::LedgerRecord>& records, TestExit exit) {
   const auto write = [&](const std::string& path, const auto& format) {
     return path.empty() || write_report(path, format(facts, records));
   };
@@ -333,22 +334,22 @@ int publish(const TestOptions& options, const runner::RunFacts& facts,
   return static_cast<int>(exit == TestExit::kPassed && !written ? TestExit::kInfrastructure : exit);
 }
 
-int finish(const runner::Progress& run, const Driven& driven, const TestOptions& options,
-           Store& store, const FleetRun& fleet = {}) {
-  runner::RunFacts facts = facts_of(options, store);
+int finish(const runner::Progress& run, const DriverResult& driven, const TestOptions& options,
+           HistoryStore& store, const FleetRun& fleet = {}) {
+  runner::RunMetadata facts = facts_of(options, store);
   if (!fleet.name.empty()) {
     facts.machine = "the pool " + options.pool;
   }
   facts.slots = run.slots();
   facts.began = driven.began;
   facts.duration = driven.duration;
-  std::vector<runner::Record> records = run.ledger().records();
+  std::vector<runner::LedgerRecord> records = run.ledger().records();
   // The history of test durations and outcomes only helps later runs. So if it cannot be saved,
   // print the error but do not change the exit code.
   const Status learned = store.learn(suite_of(options), records);
   const bool has_passed_before = recall(options, records);
   const bool seems_passed = std::ranges::all_of(
-      records, [](const runner::Record& each) { return each.is_done && !each.has_failed(); });
+      records, [](const runner::LedgerRecord& each) { return each.is_done && !each.has_failed(); });
   if (options.tool == "pytest" && driven.exit != TestExit::kPassed && seems_passed) {
     // All tests passed, but pytest did not finish its end-of-session checks. Add a "not run" entry
     // for the session, so that the report and `quorate test rerun` treat the run as incomplete.
@@ -374,13 +375,13 @@ int finish(const runner::Progress& run, const Driven& driven, const TestOptions&
 }
 
 // Runs the tests on the workers of a cluster.
-int run_on_fleet(const TestOptions& options, Store& store, FleetOptions fleet) {
+int run_on_fleet(const TestOptions& options, HistoryStore& store, FleetOptions fleet) {
   Result<Project> project = find_project(options.tool);
   if (!project.ok()) {
     return fail(project.status());
   }
   fleet.project = std::move(*project);
-  runner::Tracker tracker;
+  runner::RemoteRunTracker tracker;
   Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
   const FleetRun run = drive_fleet(tracker, terminal, fleet);
   if (fleet.pytest && runner::find_plain_run(fleet.folder)) {
@@ -398,7 +399,7 @@ int run_on_fleet(const TestOptions& options, Store& store, FleetOptions fleet) {
   return static_cast<int>(run.driven.exit);
 }
 
-int run_pytest(const TestOptions& options, Store& store, const std::string& folder,
+int run_pytest(const TestOptions& options, HistoryStore& store, const std::string& folder,
                const std::optional<client::Options>& cluster) {
   const Result<runner::Command> command = pytest_command(options, folder);
   if (!command.ok()) {
@@ -408,15 +409,15 @@ int run_pytest(const TestOptions& options, Store& store, const std::string& fold
     return run_on_fleet(options, store, {*cluster, options, store, folder, nullptr, *command});
   }
   runner::Run run({options.slots, options.retries, options.failures_max, *command}, {});
-  DriveOptions drive_options = {options.deadline, folder, *command,        !options.lazy,
-                                options.divides,  {},     options.is_plain};
+  DriverOptions drive_options = {options.deadline, folder, *command,        !options.lazy,
+                                 options.divides,  {},     options.is_plain};
   drive_options.on_files = [&](const std::vector<std::string>& files) {
-    for (runner::FilePart& part : plan_files(files, options, store)) {
+    for (runner::FileShard& part : plan_files(files, options, store)) {
       run.add_file(std::move(part));
     }
   };
   Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
-  const Driven driven = drive(run, terminal, drive_options);
+  const DriverResult driven = drive(run, terminal, drive_options);
   if (runner::find_plain_run(folder)) {
     return static_cast<int>(driven.exit);
   }
@@ -439,16 +440,18 @@ uint32_t count_parts(const TestOptions& options, const std::optional<client::Opt
   if (options.shards > 1 || !cluster || runner::find_adapter(options.tool) == nullptr) {
     return options.only ? 1 : options.shards;
   }
-  const Result<std::vector<runner::WorkerState>> workers = Calls(*cluster).workers(options.pool);
+  const Result<std::vector<runner::WorkerState>> workers =
+      TaskClient(*cluster).workers(options.pool);
   return kPartsPerWorker *
          std::max<uint32_t>(1, workers.ok() ? static_cast<uint32_t>(workers->size()) : 0);
 }
 
-int run_found(const TestOptions& options, Store& store, const std::string& folder,
+int run_found(const TestOptions& options, HistoryStore& store, const std::string& folder,
               const std::optional<client::Options>& cluster,
-              const std::optional<runner::PlainRun>& plain) {
-  Result<Found> found = plain ? plan_plain_pytest(options, *plain)
-                              : find_tests(options, folder, count_parts(options, cluster));
+              const std::optional<runner::SingleProcessRun>& plain) {
+  Result<DiscoveredTests> found = plain
+                                      ? plan_plain_pytest(options, *plain)
+                                      : find_tests(options, folder, count_parts(options, cluster));
   if (!found.ok()) {
     return fail(found.status());
   }
@@ -477,15 +480,16 @@ int run_found(const TestOptions& options, Store& store, const std::string& folde
     return fail(begun);
   }
   Terminal terminal(options.json == "-" ? STDERR_FILENO : STDOUT_FILENO);
-  const Driven driven = drive(run, terminal, {options.deadline, folder, {}, false, false, {}});
+  const DriverResult driven =
+      drive(run, terminal, {options.deadline, folder, {}, false, false, {}});
   if (driven.has_ended && driven.exit == TestExit::kUsage) {
     return fail_without_tests(options);
   }
   return finish(run, driven, options, store);
 }
 
-int run_tool(const TestOptions& options, Store& store) {
-  const Scratch scratch;
+int run_tool(const TestOptions& options, HistoryStore& store) {
+  const ScratchFolder scratch;
   if (scratch.path().empty()) {
     return fail(TestExit::kInfrastructure, "cannot make a temporary folder");
   }
@@ -497,7 +501,7 @@ int run_tool(const TestOptions& options, Store& store) {
     return run_found(options, store, scratch.path(), *cluster, std::nullopt);
   }
   const int code = run_pytest(options, store, scratch.path(), *cluster);
-  const std::optional<runner::PlainRun> plain = runner::find_plain_run(scratch.path());
+  const std::optional<runner::SingleProcessRun> plain = runner::find_plain_run(scratch.path());
   if (!plain || code == static_cast<int>(TestExit::kInterrupted) ||
       code == static_cast<int>(TestExit::kDeadline)) {
     return code;
@@ -517,7 +521,7 @@ int run_tool(const TestOptions& options, Store& store) {
 // ---- reruns -------------------------------------------------------------------------------------
 
 // Prepares a rerun: restricts `options` to the tests of run `id` for which `is_wanted` is true.
-Status choose(const Store& store, const std::string& id,
+Status choose(const HistoryStore& store, const std::string& id,
               bool (*is_wanted)(const runner::PastResult&), TestOptions& options) {
   const Result<runner::PastRun> past = store.run(id);
   RETURN_IF_ERROR(past);
@@ -541,12 +545,12 @@ Status choose(const Store& store, const std::string& id,
   return Status::success();
 }
 
-Status choose_failed(const Store& store, const std::string& id, TestOptions& options) {
+Status choose_failed(const HistoryStore& store, const std::string& id, TestOptions& options) {
   return choose(
       store, id, [](const runner::PastResult& result) { return result.has_failed(); }, options);
 }
 
-int run_chosen(TestOptions options, Store& store) {
+int run_chosen(TestOptions options, HistoryStore& store) {
   if (options.last_failed && !options.only) {
     const Status chosen = choose_failed(store, "", options);
     if (!chosen.ok()) {
@@ -557,7 +561,7 @@ int run_chosen(TestOptions options, Store& store) {
     (options.json == "-" ? std::cerr : std::cout)
         << (options.last_failed ? "No test failed in that run.\n"
                                 : "Nothing to rerun: every test of that run has a result.\n");
-    std::vector<runner::Record> records;
+    std::vector<runner::LedgerRecord> records;
     const TestExit exit = recall(options, records) ? TestExit::kPassed : TestExit::kFailed;
     if (options.last_failed) {
       return static_cast<int>(exit);
@@ -577,7 +581,7 @@ int run_chosen(TestOptions options, Store& store) {
 }
 
 // Repeats the command of an earlier run. `words` are an optional run number and additional flags.
-int run_again(Store& store, const Words& words, bool only_failed) {
+int run_again(HistoryStore& store, const Words& words, bool only_failed) {
   uint32_t number = 0;
   const bool has_number = !words.empty() && read_whole(words[0], number);
   const std::string id = has_number ? words[0] : "";
@@ -617,7 +621,7 @@ int run_again(Store& store, const Words& words, bool only_failed) {
 
 // ---- choosing the tool --------------------------------------------------------------------------
 
-int run_named(Store& store, const std::string& tool, const Words& words) {
+int run_named(HistoryStore& store, const std::string& tool, const Words& words) {
   std::vector<std::string_view> names = {"ctest", "gtest", "pytest", "list"};
   for (const runner::Adapter* const adapter : runner::adapters()) {
     if (adapter->plan != nullptr) {
@@ -638,7 +642,7 @@ int run_named(Store& store, const std::string& tool, const Words& words) {
   return run_chosen(*options, store);
 }
 
-int run_recognised(Store& store, Words flags) {
+int run_recognised(HistoryStore& store, Words flags) {
   const Result<Words> found = recognise_project();
   if (!found.ok()) {
     return fail(found.status());
@@ -670,7 +674,7 @@ int run_test_command(const Words& words) {
     std::cout << kHelp << cli::describe_flags(cli::test_flags()) << kCodes;
     return static_cast<int>(TestExit::kPassed);
   }
-  Store store(Store::user_cache(), fs::current_path().string());
+  HistoryStore store(HistoryStore::user_cache(), fs::current_path().string());
   if (words.empty() ||
       (words[0].starts_with("-") && words[0] != "--last-failed" && words[0] != "--lf")) {
     return run_recognised(store, words);

@@ -37,19 +37,19 @@ namespace quorate::worker {
 // The kernel kills the direct children of a dead worker, but not their descendants. The guard waits
 // for the worker to exit, and then kills all processes that have inherited the worker's "mark", an
 // environment variable with a unique value.
-class Guard {
+class OrphanKiller {
  public:
   // `mark` is the environment variable ("NAME=value") that identifies this worker's processes.
   // REQUIRES: the process is still single-threaded, because this function forks.
-  [[nodiscard]] static Result<Guard> start(const std::string& mark);
+  [[nodiscard]] static Result<OrphanKiller> start(const std::string& mark);
 
  private:
-  explicit Guard(runner::Descriptor lifeline) : lifeline_(std::move(lifeline)) {}
+  explicit OrphanKiller(runner::Descriptor lifeline) : lifeline_(std::move(lifeline)) {}
 
   runner::Descriptor lifeline_;  // write end of a pipe; closing it wakes the guard
 };
 
-Result<Guard> Guard::start(const std::string& mark) {
+Result<OrphanKiller> OrphanKiller::start(const std::string& mark) {
   Result<runner::Pipe> lifeline = runner::make_pipe();
   RETURN_IF_ERROR(lifeline);
   const pid_t process = fork();
@@ -58,7 +58,7 @@ Result<Guard> Guard::start(const std::string& mark) {
                   std::string("cannot start a process: ") + std::strerror(errno));
   }
   if (process > 0) {
-    return Guard(std::move(lifeline->write));
+    return OrphanKiller(std::move(lifeline->write));
   }
   // Start a new session, so that signals which a terminal or supervisor sends to the worker's
   // process group do not reach the guard.
@@ -164,12 +164,12 @@ std::string one_per_line(const std::vector<std::string>& texts) {
 
 // Returns the command that runs kSetupScript on the uploaded files of a run. `cache` is a directory
 // of the worker, which need not exist yet.
-runner::Command setup_command(const Shared& shared, const Inputs::Found& files,
+runner::Command setup_command(const RunPayload& shared, const UploadedInputs::LookupResult& files,
                               const std::string& cache) {
-  const Setup& setup = shared.setup;
-  const auto place = std::find_if(files.places.begin(), files.places.end(), [&](const Place& each) {
-    return (setup.folder + "/").starts_with(each.path + "/");
-  });
+  const SetupCommand& setup = shared.setup;
+  const auto place = std::find_if(
+      files.places.begin(), files.places.end(),
+      [&](const MountPoint& each) { return (setup.folder + "/").starts_with(each.path + "/"); });
   const std::string top = place == files.places.end() ? setup.folder : place->path;
   runner::Command command;
   // The directory is part of the cache key, because a Python virtual environment embeds its own
@@ -194,9 +194,9 @@ namespace {
 
 namespace fs = std::filesystem;
 using runner::Event;
-using runner::Fixtures;
-using runner::Machine;
+using runner::FixtureTeardown;
 using runner::Process;
+using runner::ProcessPool;
 
 // Time between SIGINT and SIGKILL for the processes of a cancelled task.
 constexpr Duration kGrace = Duration::seconds(3);
@@ -214,7 +214,7 @@ constexpr std::string_view kMark = "QUORATE_WORKER_MARK=";
 
 // Tasks that are waiting for the client's files or for the setup command.
 struct WaitingJob {
-  Shared shared;
+  RunPayload shared;
   std::vector<Lease> leases;
 };
 
@@ -222,7 +222,7 @@ struct ActiveJob {
   std::unique_ptr<Job> job;
   // The files that the client has uploaded. `files.words` is the command prefix that enters their
   // mount namespace. The prefix is empty if the worker shares the client's filesystem.
-  Inputs::Found files;
+  UploadedInputs::LookupResult files;
   std::vector<runner::GroupAllocation> resources;
   Instant kill_at = Instant::never();
 };
@@ -231,7 +231,7 @@ struct ActiveJob {
 struct ActiveSetup {
   uint32_t process = 0;
   uint32_t slot = 0;
-  std::optional<runner::Report> report = {};  // set when the command has ended
+  std::optional<runner::AttemptReport> report = {};  // set when the command has ended
 };
 
 // Records which job a process belongs to. `batch` identifies the job. Each job numbers its own
@@ -254,16 +254,16 @@ struct PytestSlot {
 };
 
 // The task outputs, uploaded files and pytest sessions. Both Worker and OutputServer use them.
-struct Files {
-  Outputs& outputs;
-  Inputs& inputs;
-  Sessions& sessions;
+struct WorkerFiles {
+  OutputStore& outputs;
+  UploadedInputs& inputs;
+  PytestSessions& sessions;
 };
 
 class Worker {
  public:
-  Worker(const WorkerOptions& options, const runner::Signals& signals, const Files& files,
-         Journal journal, const std::string& mark)
+  Worker(const WorkerOptions& options, const runner::Signals& signals, const WorkerFiles& files,
+         AttemptJournal journal, const std::string& mark)
       : options_(options),
         outputs_(files.outputs),
         inputs_(files.inputs),
@@ -283,7 +283,7 @@ class Worker {
       for (auto& [batch, active] : jobs_) {
         advance(active);
       }
-      machine_.end_fixtures(Fixtures::kNotOfSession);
+      machine_.end_fixtures(FixtureTeardown::kNotOfSession);
       end_jobs();
       end_idle_pytest();
       take_signals();
@@ -298,8 +298,8 @@ class Worker {
   Worker& operator=(const Worker&) = delete;
 
  private:
-  [[nodiscard]] runner::MachineOptions machine_options(const std::string& mark) {
-    runner::MachineOptions machine;
+  [[nodiscard]] runner::ProcessPoolOptions machine_options(const std::string& mark) {
+    runner::ProcessPoolOptions machine;
     machine.environment = runner::inherited_environment();
     for (const char* const secret : {"QUORATE_TOKEN", "QUORATE_USER", "QUORATE_PASSWORD"}) {
       machine.environment.erase(secret);  // tasks must not get the worker's credentials
@@ -326,7 +326,7 @@ class Worker {
   }
 
   [[nodiscard]] Instant next_wakeup() const {
-    Instant next = Machine::now() + (waiting_.empty() ? kPollIntervalMax : kFilePollInterval);
+    Instant next = ProcessPool::now() + (waiting_.empty() ? kPollIntervalMax : kFilePollInterval);
     for (const auto& [batch, active] : jobs_) {
       next = std::min(next, active.kill_at);
     }
@@ -339,7 +339,7 @@ class Worker {
     uint64_t count = 0;
     (void)!read(wake_.get(), &count, sizeof(count));
     LinkUpdates updates = link_.drain_updates();
-    for (Taken& taken : updates.taken) {
+    for (LeasedTasks& taken : updates.taken) {
       std::map<std::string, std::vector<Lease>> batches;
       for (Lease& lease : taken.leases) {
         batches[runner::batch_of(lease.attempt)].push_back(std::move(lease));
@@ -354,7 +354,7 @@ class Worker {
   }
 
   void start_job(const std::string& shared_text, std::vector<Lease> leases) {
-    const Result<Shared> shared = read_shared(shared_text);
+    const Result<RunPayload> shared = read_shared(shared_text);
     std::error_code error;
     if (!shared.ok()) {
       refuse(leases, shared.status().message());
@@ -383,17 +383,17 @@ class Worker {
     std::vector<WaitingJob> still;
     for (WaitingJob& each : std::exchange(waiting_, {})) {
       const std::string run = run_of(each.leases.front().attempt);
-      Inputs::Found files = inputs_.find(run, each.shared.key);
-      const bool is_ready = files.state == Inputs::State::kReady;
+      UploadedInputs::LookupResult files = inputs_.find(run, each.shared.key);
+      const bool is_ready = files.state == UploadedInputs::State::kReady;
       if (is_ready && (files.is_set_up || each.shared.setup.command.empty())) {
         start_job(each.shared, std::move(each.leases), std::move(files));
       } else if (is_ready) {
-        if (const std::optional<runner::Report> failure = set_up(run, each.shared, files)) {
+        if (const std::optional<runner::AttemptReport> failure = set_up(run, each.shared, files)) {
           leave_run(each.shared, attempts_of(each.leases), *failure);
         } else {
           still.push_back(std::move(each));
         }
-      } else if (files.state == Inputs::State::kFailed) {
+      } else if (files.state == UploadedInputs::State::kFailed) {
         refuse(each.leases, files.error);
       } else if (files.silence > kSilenceMax) {
         refuse(each.leases,
@@ -407,8 +407,8 @@ class Worker {
   }
 
   // Starts the run's setup command on the first call. Returns a report only if the command failed.
-  std::optional<runner::Report> set_up(const std::string& run, const Shared& shared,
-                                       const Inputs::Found& files) {
+  std::optional<runner::AttemptReport> set_up(const std::string& run, const RunPayload& shared,
+                                              const UploadedInputs::LookupResult& files) {
     const auto [setup, is_new] =
         setups_.try_emplace(run, ActiveSetup{last_process_ + 1, free_slot()});
     if (is_new) {
@@ -419,7 +419,7 @@ class Worker {
       process.command = setup_command(shared, files, options_.folder + "/setups");
       machine_.start(process);
     }
-    std::optional<runner::Report> report = setup->second.report;
+    std::optional<runner::AttemptReport> report = setup->second.report;
     if (report && is_failure(report->outcome)) {
       report->message = "the set-up '" + shared.setup.command + "' has failed: " + report->message;
       return report;
@@ -447,8 +447,8 @@ class Worker {
   // Withdraws this worker from a test run that it cannot execute. The cluster then gives `attempts`
   // and the run's later tasks to other workers. `defect` describes the error. This worker stores
   // `defect.output` for the client to fetch.
-  void leave_run(const Shared& shared, const std::vector<std::string>& attempts,
-                 const runner::Report& defect) {
+  void leave_run(const RunPayload& shared, const std::vector<std::string>& attempts,
+                 const runner::AttemptReport& defect) {
     if (!attempts.empty()) {
       const std::string run = run_of(attempts.front());
       sessions_.begin(run, shared.key, wake_.get());
@@ -457,7 +457,8 @@ class Worker {
     }
   }
 
-  void start_job(const Shared& shared, std::vector<Lease> leases, Inputs::Found files) {
+  void start_job(const RunPayload& shared, std::vector<Lease> leases,
+                 UploadedInputs::LookupResult files) {
     link_.begin(attempts_of(leases));
     ActiveJob active;
     active.files = std::move(files);
@@ -499,7 +500,8 @@ class Worker {
     for (const uint32_t number : job.take_released()) {
       release(job.batch(), number);
     }
-    std::vector<TaskResult> results = job.take_results(Machine::now(), outputs_.size(job.batch()));
+    std::vector<TaskResult> results =
+        job.take_results(ProcessPool::now(), outputs_.size(job.batch()));
     for (TaskResult& result : results) {
       if (!result.whole_records.empty()) {
         sessions_.begin(job.run_number(), job.shared().key, wake_.get());
@@ -512,8 +514,8 @@ class Worker {
   }
 
   // Wraps the command so that it runs in the mount namespace that contains the client's files.
-  // Clears `command.folder` and `command.required_files`, because the process launcher (Machine)
-  // would look for those paths outside the namespace, where they do not exist.
+  // Clears `command.folder` and `command.required_files`, because the process launcher
+  // (ProcessPool) would look for those paths outside the namespace, where they do not exist.
   static void enter_view(const std::vector<std::string>& enter, runner::Command& command) {
     std::vector<std::string> words = enter;
     words.push_back(std::exchange(command.folder, ""));
@@ -601,7 +603,7 @@ class Worker {
       sessions_.add_log(run, event.name);
       return;
     }
-    const std::optional<runner::Report> failure =
+    const std::optional<runner::AttemptReport> failure =
         event.type == Event::Type::kResult ? event.report : runner::failure_of_session(event);
     if (failure) {
       sessions_.add_error(
@@ -644,7 +646,7 @@ class Worker {
 
   // Asks idle pytest processes to exit, and kills those whose session teardown takes too long.
   void end_idle_pytest() {
-    const Instant now = Machine::now();
+    const Instant now = ProcessPool::now();
     const bool is_last = drains_ && link_.is_clear();
     std::set<std::string> living;
     for (auto at = pytests_.begin(); at != pytests_.end();) {
@@ -684,7 +686,7 @@ class Worker {
       return;
     }
     found->second.job->interrupt();
-    found->second.kill_at = Machine::now() + kGrace;
+    found->second.kill_at = ProcessPool::now() + kGrace;
     signal(found->first, SIGINT);
   }
 
@@ -697,7 +699,7 @@ class Worker {
   }
 
   void take_signals() {
-    const Instant now = Machine::now();
+    const Instant now = ProcessPool::now();
     for (auto& [batch, active] : jobs_) {
       if (now >= active.kill_at) {
         signal(batch, SIGKILL);
@@ -722,9 +724,9 @@ class Worker {
   }
 
   const WorkerOptions& options_;
-  Outputs& outputs_;
-  Inputs& inputs_;
-  Sessions& sessions_;
+  OutputStore& outputs_;
+  UploadedInputs& inputs_;
+  PytestSessions& sessions_;
   const runner::Signals& signals_;
   runner::Resources resources_;
   const runner::Descriptor wake_;
@@ -735,8 +737,8 @@ class Worker {
   std::map<uint32_t, PytestSlot> pytests_;  // by slot
   uint32_t last_process_ = 0;
   bool drains_ = false;
-  Machine machine_;
-  Link link_;
+  ProcessPool machine_;
+  ClusterLink link_;
 };
 
 Status write_plugin(const std::string& folder) {
@@ -754,21 +756,21 @@ Status write_plugin(const std::string& folder) {
 
 Status run_worker(WorkerOptions options) {
   const std::string mark = std::string(kMark) + client::new_idempotency_key();
-  const Result<Guard> guard = Guard::start(mark);
+  const Result<OrphanKiller> guard = OrphanKiller::start(mark);
   RETURN_IF_ERROR(guard);
   const runner::Signals signals;  // must precede all threads, which inherit its signal mask
   RETURN_IF_ERROR(write_plugin(options.folder));
-  Result<Journal> journal = Journal::open(options.folder + "/journal");
+  Result<AttemptJournal> journal = AttemptJournal::open(options.folder + "/journal");
   RETURN_IF_ERROR(journal);
-  Outputs outputs(options.folder + "/output", options.output_bytes_max);
+  OutputStore outputs(options.folder + "/output", options.output_bytes_max);
   std::string listen;
   if (options.listen.empty()) {
     listen = own_host_towards(options.client.nodes.front()) + ":0";
   } else {
     listen = options.listen;
   }
-  Inputs inputs(options.folder + "/files", options.output_bytes_max);
-  Sessions sessions;
+  UploadedInputs inputs(options.folder + "/files", options.output_bytes_max);
+  PytestSessions sessions;
   const Result<std::unique_ptr<OutputServer>> server =
       OutputServer::start(listen, outputs, inputs, sessions);
   RETURN_IF_ERROR(server);

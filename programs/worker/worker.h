@@ -4,10 +4,10 @@
 // A worker is a separate process and uses only the cluster's public API, so a task cannot harm a
 // node. Its parts are:
 //
-//   Link     communicates with the cluster
+//   ClusterLink     communicates with the cluster
 //   Job      turns leased tasks into processes, and their exits into results
 //   Machine  runs the processes (programs/runner)
-//   Outputs  stores their output, which OutputServer serves
+//   OutputStore  stores their output, which OutputServer serves
 //   Guard    kills them all if the worker is killed
 #pragma once
 

@@ -111,7 +111,8 @@ Status read_size_flags(const cli::Arguments& arguments, WorkerOptions& options) 
 // Reads --slots and --resource-spec-file. "--slots gpu=2" creates two resources of type gpu, with
 // the IDs 0 and 1, each of which one test can use at a time.
 Status read_slots(const cli::Arguments& arguments, WorkerOptions& options) {
-  const Result<Amounts> amounts = read_amounts(arguments.value("--slots").value_or(""), "--slots");
+  const Result<ResourceAmounts> amounts =
+      read_amounts(arguments.value("--slots").value_or(""), "--slots");
   RETURN_IF_ERROR(amounts);
   for (const auto& [name, count] : amounts->slots) {
     for (uint64_t id = 0; id < count; ++id) {
@@ -140,7 +141,7 @@ Result<WorkerOptions> worker_options(const cli::Session& session) {
   options.offer.pool = arguments.value("--pool").value_or("default");
   options.offer.cpu = runner::processors();
   if (const auto text = arguments.value("--cpu")) {
-    const Result<Amounts> cpu = read_amounts("cpu=" + *text, "--cpu");
+    const Result<ResourceAmounts> cpu = read_amounts("cpu=" + *text, "--cpu");
     RETURN_IF_ERROR(cpu);
     options.offer.cpu = cpu->cpu;
   }
@@ -162,7 +163,7 @@ void add_labels(const cli::Arguments& arguments, WorkerOffer& offer) {
   }
 }
 
-cli::Exit run_worker_command(cli::Session& session) {
+cli::ExitCode run_worker_command(cli::Session& session) {
   Result<WorkerOptions> options = worker_options(session);
   if (!options.ok()) {
     return session.usage_error(options.status().message());
@@ -184,7 +185,7 @@ cli::Exit run_worker_command(cli::Session& session) {
   if (!status.ok()) {
     return session.fail(status);
   }
-  return cli::Exit::kDone;
+  return cli::ExitCode::kDone;
 }
 
 }  // namespace
@@ -195,7 +196,7 @@ namespace quorate::cli {
 
 std::span<const Flag> worker_flags() { return worker::kWorkerFlags; }
 
-Exit worker_main(const std::vector<std::string>& words, Io& io) {
+ExitCode worker_main(const std::vector<std::string>& words, Io& io) {
   client::hide_environment();
   static constexpr Command kCommand = {"worker",
                                        "",

@@ -91,7 +91,7 @@ TEST(job, a_malformed_payload_fails_only_its_own_task) {
 struct End {
   std::optional<Outcome> result;    // empty if the process reports no result
   Outcome said = Outcome::kPassed;  // the outcome in the kEnded event
-  runner::Ending ending = {};
+  runner::ProcessExit ending = {};
 };
 
 TaskResult result_of_first(Job job, const End& end) {
@@ -122,7 +122,7 @@ TEST(job, a_single_command_gets_the_same_result_as_through_the_planner) {
     ends.push_back({static_cast<Outcome>(outcome)});
   }
   const std::string command = R"({"command": ["a"]})";
-  Shared shared;
+  RunPayload shared;
   for (const bool drops : {false, true}) {
     shared.drops_output_of_successes = drops;
     for (const End& end : ends) {
@@ -158,7 +158,7 @@ TEST(job, a_task_without_a_program_to_run_fails) {
 }
 
 TEST(job, a_process_gets_the_shared_settings_of_the_run_plus_those_of_its_task) {
-  Shared shared;
+  RunPayload shared;
   shared.folder = "/src";
   shared.environment = {"A=run", "B=run"};
   Job job(shared, {lease(1, R"({"command": ["a"], "folder": "sub", "environment": {"A": "own"}})")},
@@ -190,14 +190,14 @@ TEST(job, a_group_has_one_verdict_and_the_results_of_all_its_tests) {
   finish(job, *b, {}, "");
   const std::vector<TaskResult> results = job.take_results(Instant() + Duration::seconds(6), 0);
   EXPECT_EQ(outcomes(results), "3-1-50 failed; ");
-  const std::vector<runner::Record> records = unpack_records(results.at(0).output);
+  const std::vector<runner::LedgerRecord> records = unpack_records(results.at(0).output);
   ASSERT_EQ(records.size(), 3U);
   EXPECT_FALSE(records[1].has_failed());
   EXPECT_TRUE(records[2].has_failed());
 }
 
 TEST(job, tests_of_pytest_are_reported_one_by_one) {
-  Shared shared;
+  RunPayload shared;
   shared.pytest = {"pytest"};
   Job job(shared,
           {lease(1, R"({"file": "t.py", "test": "t.py::a"})"),
@@ -245,7 +245,7 @@ TEST(journal, a_killed_worker_reports_its_finished_and_lost_tasks_after_a_restar
   const Folder folder;
   const std::string path = folder / "journal";
   {
-    Result<Journal> journal = Journal::open(path);
+    Result<AttemptJournal> journal = AttemptJournal::open(path);
     ASSERT_TRUE(journal.ok());
     EXPECT_TRUE(journal->unreported().empty());
     journal->begin({"3-1-50", "3-2-50", "3-3-50"});
@@ -254,7 +254,7 @@ TEST(journal, a_killed_worker_reports_its_finished_and_lost_tasks_after_a_restar
   }
   std::ofstream(path, std::ios::app) << "done 3-2-5";  // a torn line, as after a crash
   for (int restarts = 0; restarts < 2; ++restarts) {
-    const Result<Journal> journal = Journal::open(path);
+    const Result<AttemptJournal> journal = AttemptJournal::open(path);
     ASSERT_TRUE(journal.ok());
     EXPECT_EQ(outcomes(journal->unreported()), "3-2-50 failed; 3-3-50 lost; ");
   }
@@ -262,7 +262,7 @@ TEST(journal, a_killed_worker_reports_its_finished_and_lost_tasks_after_a_restar
 
 TEST(outputs, a_reader_needs_the_key_and_sees_the_end) {
   const Folder folder;
-  Outputs outputs(folder / "output", 1'000'000);
+  OutputStore outputs(folder / "output", 1'000'000);
   outputs.open("3-50", "secret", false);
   EXPECT_FALSE(outputs.read("3-50", "wrong", 0));
   EXPECT_FALSE(outputs.read("3-60", "secret", 0));
@@ -282,7 +282,7 @@ TEST(outputs, a_reader_needs_the_key_and_sees_the_end) {
 
 TEST(outputs, an_output_that_is_too_long_is_truncated_without_a_gap) {
   const Folder folder;
-  Outputs outputs(folder / "output", 1'000);
+  OutputStore outputs(folder / "output", 1'000);
   outputs.open("3-50", "k", false);
   for (const size_t size : {200U, 100U, 10U}) {  // the second write exceeds the output's share
     outputs.write("3-50", runner::Stream::kOutput, std::string(size, 'x'));
@@ -293,7 +293,7 @@ TEST(outputs, an_output_that_is_too_long_is_truncated_without_a_gap) {
 
 TEST(outputs, an_output_ends_where_the_disk_was_full) {
   const Folder folder;
-  Outputs outputs(folder / "output", 1'000'000);
+  OutputStore outputs(folder / "output", 1'000'000);
   outputs.open("3-50", "k", false);
   outputs.write("3-50", runner::Stream::kOutput, std::string(1'000, 'a'));
   rlimit before = {};
@@ -309,7 +309,7 @@ TEST(outputs, an_output_ends_where_the_disk_was_full) {
 
 TEST(outputs, the_oldest_outputs_are_deleted_at_the_size_limit) {
   const Folder folder;
-  Outputs outputs(folder / "output", 1'000);
+  OutputStore outputs(folder / "output", 1'000);
   for (int batch = 0; batch < 20; ++batch) {
     const std::string name = "3-" + std::to_string(batch);
     outputs.open(name, "k", false);
@@ -328,7 +328,7 @@ TEST(outputs, the_oldest_outputs_are_deleted_at_the_size_limit) {
 
 TEST(inputs, a_run_whose_files_cannot_be_written_does_not_wait_for_them) {
   const std::string folder = ::testing::TempDir() + "inputs-full-" + std::to_string(getpid());
-  Inputs inputs(folder, 1'000'000);
+  UploadedInputs inputs(folder, 1'000'000);
   EXPECT_FALSE(inputs.is_wanted("7"));
   (void)inputs.find("7", "key");
   EXPECT_TRUE(inputs.is_wanted("7"));
@@ -339,15 +339,15 @@ TEST(inputs, a_run_whose_files_cannot_be_written_does_not_wait_for_them) {
   std::string piece;
   put_piece({digest, 0, "x"}, piece);
   EXPECT_FALSE(inputs.take_contents("7", piece).ok());
-  const Inputs::Found found = inputs.find("7", "key");
-  EXPECT_EQ(found.state, Inputs::State::kFailed);
+  const UploadedInputs::LookupResult found = inputs.find("7", "key");
+  EXPECT_EQ(found.state, UploadedInputs::State::kFailed);
   EXPECT_EQ(found.error, "cannot store the files of the run: No such file or directory");
   EXPECT_FALSE(inputs.is_wanted("7"));
 }
 
 TEST(inputs, a_file_that_keeps_changing_fails_the_wait_with_its_name) {
   const std::string folder = ::testing::TempDir() + "inputs-changes-" + std::to_string(getpid());
-  Inputs inputs(folder, 1'000'000);
+  UploadedInputs inputs(folder, 1'000'000);
   (void)inputs.find("7", "key");
   const std::string digest(64, 'a');
   const Bundle bundle = {{"/project"}, {{"/project/a.db", digest, 1, false, ""}}};
@@ -366,7 +366,7 @@ TEST(inputs, a_file_that_keeps_changing_fails_the_wait_with_its_name) {
 // The files of a run, as a client sends them.
 class Client {
  public:
-  Client(Inputs& inputs, std::string run, const std::vector<std::string>& texts)
+  Client(UploadedInputs& inputs, std::string run, const std::vector<std::string>& texts)
       : inputs_(inputs), run_(std::move(run)), bundle_{{"/project"}, {}} {
     const std::string path = ::testing::TempDir() + "client-" + std::to_string(getpid());
     for (const std::string& text : texts) {
@@ -386,7 +386,7 @@ class Client {
   }
 
  private:
-  Inputs& inputs_;
+  UploadedInputs& inputs_;
   const std::string run_;
   Bundle bundle_;
   std::vector<std::string> pieces_;
@@ -394,20 +394,20 @@ class Client {
 
 TEST(inputs, a_run_of_another_cluster_does_not_get_the_files_of_this_one) {
   const std::string folder = ::testing::TempDir() + "inputs-clusters-" + std::to_string(getpid());
-  Inputs inputs(folder, 1'000'000);
+  UploadedInputs inputs(folder, 1'000'000);
   (void)inputs.find("1", "key");
   const Client old(inputs, "1", {"old"});
   EXPECT_EQ(old.list(), 1U);
   EXPECT_TRUE(old.send(0).ok());
-  EXPECT_NE(inputs.find("1", "key").state, Inputs::State::kMissing);
-  EXPECT_EQ(inputs.find("1", "another").state, Inputs::State::kMissing);
+  EXPECT_NE(inputs.find("1", "key").state, UploadedInputs::State::kMissing);
+  EXPECT_EQ(inputs.find("1", "another").state, UploadedInputs::State::kMissing);
   EXPECT_EQ(Client(inputs, "1", {"new"}).list(), 1U);
   std::filesystem::remove_all(folder);
 }
 
 TEST(inputs, files_that_another_run_waits_for_are_not_removed) {
   const std::string folder = ::testing::TempDir() + "inputs-limit-" + std::to_string(getpid());
-  Inputs inputs(folder, 10);
+  UploadedInputs inputs(folder, 10);
   for (const char* const run : {"1", "2", "3"}) {
     (void)inputs.find(run, "key");
   }
@@ -427,12 +427,12 @@ TEST(inputs, files_that_another_run_waits_for_are_not_removed) {
 TEST(inputs, no_file_is_created_through_a_symlink) {
   const Folder folder;
   std::filesystem::create_directories(folder / "outside");
-  Inputs inputs(folder / "files", 1'000);
+  UploadedInputs inputs(folder / "files", 1'000);
   (void)inputs.find("1", "key");
   const Bundle bundle = {
       {"/p"}, {{"/p/l", "", 0, false, folder / "outside"}, {"/p/l/m", "", 0, false, "x"}}};
   ASSERT_TRUE(inputs.take_list("1", to_json(bundle)).ok());
-  EXPECT_EQ(inputs.find("1", "key").state, Inputs::State::kFailed);
+  EXPECT_EQ(inputs.find("1", "key").state, UploadedInputs::State::kFailed);
   EXPECT_TRUE(std::filesystem::is_empty(folder / "outside"));
 }
 
@@ -451,7 +451,7 @@ TEST(inputs, a_file_that_a_power_failure_has_damaged_is_sent_again) {
   const std::string zeros = keep("zeros now");
   std::filesystem::resize_file(contents + empty, 0);
   std::ofstream(contents + zeros) << std::string(9, '\0');
-  Inputs inputs(folder, 1'000'000);
+  UploadedInputs inputs(folder, 1'000'000);
   (void)inputs.find("run", "key");
   const Bundle bundle{{"/p"},
                       {{"/p/a", sound, 5, false, ""},

@@ -9,7 +9,7 @@
 namespace quorate {
 namespace {
 
-bool covers(const Caller::Grant& grant, Caller::Place place) {
+bool covers(const Caller::Grant& grant, Caller::AccessScope place) {
   // A grant on a keyspace also covers its Redis databases 1 to 15, which have their own ids. Map
   // such an id back to the keyspace, with the same formula as kv::parent_keyspace().
   constexpr uint8_t kKvService = 1;
@@ -51,7 +51,7 @@ bool includes(const Caller::Grant& outer, const Caller::Grant& inner) {
 
 }  // namespace
 
-bool Caller::may(uint8_t wanted, Place place, std::string_view name) const {
+bool Caller::may(uint8_t wanted, AccessScope place, std::string_view name) const {
   uint8_t has = 0;
   for (const Grant& grant : grants_) {
     if (covers(grant, place) && name.starts_with(grant.prefix)) {
@@ -61,7 +61,7 @@ bool Caller::may(uint8_t wanted, Place place, std::string_view name) const {
   return suffices(has, wanted, place);
 }
 
-bool Caller::may_range(uint8_t wanted, Place place, std::string_view begin,
+bool Caller::may_range(uint8_t wanted, AccessScope place, std::string_view begin,
                        std::string_view end) const {
   uint8_t has = 0;
   for (const Grant& grant : grants_) {
@@ -72,12 +72,12 @@ bool Caller::may_range(uint8_t wanted, Place place, std::string_view begin,
   return suffices(has, wanted, place);
 }
 
-bool Caller::suffices(uint8_t granted, uint8_t wanted, Place place) const {
+bool Caller::suffices(uint8_t granted, uint8_t wanted, AccessScope place) const {
   const bool is_denied = (wanted & rights::kCategories) != 0 && (wanted & denied_in(place)) != 0;
   return !is_denied && (wanted & ~(granted | rights::kCategories)) == 0;
 }
 
-uint8_t Caller::denied_in(Place place) const {
+uint8_t Caller::denied_in(AccessScope place) const {
   uint8_t denied = 0;
   for (const Grant& grant : grants_) {
     if (covers(grant, place)) {
@@ -87,7 +87,7 @@ uint8_t Caller::denied_in(Place place) const {
   return denied;
 }
 
-std::vector<const Caller::Grant*> Caller::grants_in(Place place) const {
+std::vector<const Caller::Grant*> Caller::grants_in(AccessScope place) const {
   std::vector<const Grant*> found;
   for (const Grant& grant : grants_) {
     if (covers(grant, place)) {

@@ -50,7 +50,7 @@ class Caller {
     bool operator==(const Grant&) const = default;
   };
   // The service and the scope, such as a keyspace, in which a permission is checked.
-  struct Place {
+  struct AccessScope {
     uint8_t service = kEveryService;
     uint64_t scope = kDefaultScope;
   };
@@ -61,16 +61,16 @@ class Caller {
   [[nodiscard]] const std::string& name() const { return name_; }
   // Returns true if the caller has all of the `wanted` rights on `name`. Different rights may come
   // from different grants.
-  [[nodiscard]] bool may(uint8_t wanted, Place place, std::string_view name) const;
+  [[nodiscard]] bool may(uint8_t wanted, AccessScope place, std::string_view name) const;
   // Like may(), for every name n with begin <= n < end. An empty `end` means no upper bound.
-  [[nodiscard]] bool may_range(uint8_t wanted, Place place, std::string_view begin,
+  [[nodiscard]] bool may_range(uint8_t wanted, AccessScope place, std::string_view begin,
                                std::string_view end) const;
   // Returns the request categories, such as kDangerous, that the caller may not use in this service
   // and scope.
-  [[nodiscard]] uint8_t denied_in(Place place) const;
+  [[nodiscard]] uint8_t denied_in(AccessScope place) const;
   [[nodiscard]] const std::vector<Grant>& grants() const { return grants_; }
   // Returns the grants that apply to this service and scope.
-  [[nodiscard]] std::vector<const Grant*> grants_in(Place place) const;
+  [[nodiscard]] std::vector<const Grant*> grants_in(AccessScope place) const;
   // True if the caller may manage the cluster itself: members, users, and everything else that
   // belongs to no single service.
   [[nodiscard]] bool administers() const;
@@ -78,7 +78,7 @@ class Caller {
   [[nodiscard]] bool keeps_grants_of(const Caller& earlier) const;
 
  private:
-  [[nodiscard]] bool suffices(uint8_t granted, uint8_t wanted, Place place) const;
+  [[nodiscard]] bool suffices(uint8_t granted, uint8_t wanted, AccessScope place) const;
 
   std::string name_;
   std::vector<Grant> grants_;

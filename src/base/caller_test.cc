@@ -23,7 +23,7 @@ Caller ada() {
 TEST(caller, a_grant_applies_to_the_names_with_its_prefix_in_its_scope) {
   const struct {
     uint8_t wanted;
-    Caller::Place place;
+    Caller::AccessScope place;
     std::string_view name;
     bool allowed;
   } kRows[] = {

@@ -47,7 +47,7 @@ class Writer {
   void boolean(bool value) { u8(value ? 1 : 0); }
   void stamp(Stamp value) { u64(static_cast<uint64_t>(value.micros())); }
   template <class Tag, class Rep>
-  void id(Strong<Tag, Rep> value) {
+  void id(StrongInteger<Tag, Rep> value) {
     varint(value.value());
   }
   void raw(std::string_view bytes) { out_.append(bytes); }
@@ -90,7 +90,7 @@ class ShortWriter {
     bytes_[size_++] = static_cast<char>(value);
   }
   template <class Tag, class Rep>
-  void id(Strong<Tag, Rep> value) {
+  void id(StrongInteger<Tag, Rep> value) {
     varint(value.value());
   }
   [[nodiscard]] std::string_view view() const { return {bytes_, size_}; }

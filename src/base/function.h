@@ -26,13 +26,14 @@ class UniqueFunction<R(Args...)> {
   requires(!std::is_same_v<std::decay_t<F>, UniqueFunction> &&
            std::is_invocable_r_v<R, std::decay_t<F>&, Args...>)
       UniqueFunction(F&& callable) {  // NOLINT: implicit, like std::function
-    using Held = std::decay_t<F>;
-    if constexpr (fits<Held>) {
-      new (&storage_) Held(std::forward<F>(callable));
-      table_ = &kInPlace<Held>;
+    using StoredCallable = std::decay_t<F>;
+    if constexpr (fits<StoredCallable>) {
+      new (&storage_) StoredCallable(std::forward<F>(callable));
+      table_ = &kInPlace<StoredCallable>;
     } else {
-      *static_cast<Held**>(static_cast<void*>(&storage_)) = new Held(std::forward<F>(callable));
-      table_ = &kOnHeap<Held>;
+      *static_cast<StoredCallable**>(static_cast<void*>(&storage_)) =
+          new StoredCallable(std::forward<F>(callable));
+      table_ = &kOnHeap<StoredCallable>;
     }
   }
 
@@ -61,7 +62,7 @@ class UniqueFunction<R(Args...)> {
 
  private:
   static constexpr size_t kInPlaceBytes = 48;
-  struct Table {
+  struct VirtualTable {
     R (*call)(void*, Args&&...);
     void (*move)(void* from, void* to);
     void (*destroy)(void*);
@@ -73,7 +74,7 @@ class UniqueFunction<R(Args...)> {
       alignof(Held) <= alignof(std::max_align_t) && std::is_nothrow_move_constructible_v<Held>;
 
   template <class Held>
-  static constexpr Table kInPlace = {
+  static constexpr VirtualTable kInPlace = {
       [](void* at, Args&&... args) -> R {
         return (*static_cast<Held*>(at))(std::forward<Args>(args)...);
       },
@@ -84,7 +85,7 @@ class UniqueFunction<R(Args...)> {
       [](void* at) { static_cast<Held*>(at)->~Held(); }};
 
   template <class Held>
-  static constexpr Table kOnHeap = {
+  static constexpr VirtualTable kOnHeap = {
       [](void* at, Args&&... args) -> R {
         return (**static_cast<Held**>(at))(std::forward<Args>(args)...);
       },
@@ -99,7 +100,7 @@ class UniqueFunction<R(Args...)> {
   }
 
   alignas(std::max_align_t) std::byte storage_[kInPlaceBytes];
-  const Table* table_ = nullptr;
+  const VirtualTable* table_ = nullptr;
 };
 
 }  // namespace quorate

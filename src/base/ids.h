@@ -11,47 +11,51 @@
 namespace quorate {
 
 template <class Tag, class Rep = uint64_t>
-class Strong {
+class StrongInteger {
  public:
   using rep = Rep;
 
-  constexpr Strong() = default;
-  constexpr explicit Strong(Rep value) : value_(value) {}
+  constexpr StrongInteger() = default;
+  constexpr explicit StrongInteger(Rep value) : value_(value) {}
 
   [[nodiscard]] constexpr Rep value() const { return value_; }
   [[nodiscard]] constexpr bool none() const { return value_ == 0; }
-  constexpr auto operator<=>(const Strong&) const = default;
+  constexpr auto operator<=>(const StrongInteger&) const = default;
 
   // Only some arithmetic is allowed: adding or subtracting a plain integer, and taking the
   // difference between two values of the same type.
-  constexpr Strong& operator++() {
+  constexpr StrongInteger& operator++() {
     ++value_;
     return *this;
   }
-  [[nodiscard]] constexpr Strong next() const { return Strong(value_ + 1); }
-  [[nodiscard]] constexpr Strong previous() const { return Strong(value_ - 1); }
-  friend constexpr Strong operator+(Strong a, Rep n) { return Strong(a.value_ + n); }
-  friend constexpr Strong operator-(Strong a, Rep n) { return Strong(a.value_ - n); }
-  friend constexpr Rep operator-(Strong a, Strong b) { return a.value_ - b.value_; }
+  [[nodiscard]] constexpr StrongInteger next() const { return StrongInteger(value_ + 1); }
+  [[nodiscard]] constexpr StrongInteger previous() const { return StrongInteger(value_ - 1); }
+  friend constexpr StrongInteger operator+(StrongInteger a, Rep n) {
+    return StrongInteger(a.value_ + n);
+  }
+  friend constexpr StrongInteger operator-(StrongInteger a, Rep n) {
+    return StrongInteger(a.value_ - n);
+  }
+  friend constexpr Rep operator-(StrongInteger a, StrongInteger b) { return a.value_ - b.value_; }
 
  private:
   Rep value_ = 0;
 };
 
-using Term = Strong<struct TermTag>;
-using Index = Strong<struct IndexTag>;
-using GroupId = Strong<struct GroupTag, uint32_t>;
-using NodeId = Strong<struct NodeTag, uint32_t>;
-using SessionId = Strong<struct SessionTag>;
-using Token = Strong<struct TokenTag>;
-using Offset = Strong<struct OffsetTag>;
-using Revision = Strong<struct RevisionTag>;
+using Term = StrongInteger<struct TermTag>;
+using Index = StrongInteger<struct IndexTag>;
+using GroupId = StrongInteger<struct GroupTag, uint32_t>;
+using NodeId = StrongInteger<struct NodeTag, uint32_t>;
+using SessionId = StrongInteger<struct SessionTag>;
+using Token = StrongInteger<struct TokenTag>;
+using Offset = StrongInteger<struct OffsetTag>;
+using Revision = StrongInteger<struct RevisionTag>;
 
 }  // namespace quorate
 
 template <class Tag, class Rep>
-struct std::hash<quorate::Strong<Tag, Rep>> {
-  size_t operator()(quorate::Strong<Tag, Rep> id) const noexcept {
+struct std::hash<quorate::StrongInteger<Tag, Rep>> {
+  size_t operator()(quorate::StrongInteger<Tag, Rep> id) const noexcept {
     return std::hash<Rep>{}(id.value());
   }
 };

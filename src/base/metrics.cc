@@ -64,8 +64,8 @@ std::string seconds_of(uint64_t nanos) {
   return text + "." + fraction;
 }
 
-std::string number_of(uint64_t value, Unit unit) {
-  if (unit == Unit::kNanos) {
+std::string number_of(uint64_t value, HistogramUnit unit) {
+  if (unit == HistogramUnit::kNanos) {
     return seconds_of(value);
   }
   return std::to_string(value);
@@ -98,7 +98,7 @@ auto& find_or_add(std::map<std::string, size_t, std::less<>>& series, std::strin
 }  // namespace
 
 Metrics::Family& Metrics::family(std::string_view name, std::string_view help, Kind kind,
-                                 Unit unit) {
+                                 HistogramUnit unit) {
   auto at = families_.find(name);
   if (at == families_.end()) {
     ASSERT(is_name(name), "invalid metric name");
@@ -110,16 +110,16 @@ Metrics::Family& Metrics::family(std::string_view name, std::string_view help, K
 }
 
 Counter& Metrics::counter(std::string_view name, std::string_view help, const Labels& labels) {
-  return find_or_add(family(name, help, Kind::kCounter, Unit::kPlain).series, render(labels),
-                     counters_);
+  return find_or_add(family(name, help, Kind::kCounter, HistogramUnit::kPlain).series,
+                     render(labels), counters_);
 }
 
 Gauge& Metrics::gauge(std::string_view name, std::string_view help, const Labels& labels) {
-  return find_or_add(family(name, help, Kind::kGauge, Unit::kPlain).series, render(labels),
+  return find_or_add(family(name, help, Kind::kGauge, HistogramUnit::kPlain).series, render(labels),
                      gauges_);
 }
 
-Histogram& Metrics::histogram(std::string_view name, std::string_view help, Unit unit,
+Histogram& Metrics::histogram(std::string_view name, std::string_view help, HistogramUnit unit,
                               const Labels& labels) {
   return find_or_add(family(name, help, Kind::kHistogram, unit).series, render(labels),
                      histograms_);
@@ -144,13 +144,13 @@ void Metrics::merge(const Metrics& other) {
   }
 }
 
-void Metrics::write_histogram(std::string_view name, std::string_view labels, Unit unit,
+void Metrics::write_histogram(std::string_view name, std::string_view labels, HistogramUnit unit,
                               const Histogram& histogram, std::string& out) {
   // The exported bucket bounds are powers of two. These are also bounds of Histogram's buckets, so
   // the counts are exact, and a histogram needs only about thirty lines. The lowest bound is about
   // 8 microseconds for durations, and 32 for other values.
-  const int first = unit == Unit::kNanos ? 13 : Histogram::kSubBits;
-  const int last = unit == Unit::kNanos ? 36 : 30;
+  const int first = unit == HistogramUnit::kNanos ? 13 : Histogram::kSubBits;
+  const int last = unit == HistogramUnit::kNanos ? 36 : 30;
   const std::string bucket = std::string(name) + "_bucket";
   std::string prefix;
   if (!labels.empty()) {
@@ -179,7 +179,7 @@ void Metrics::each(const std::function<void(const Series&)>& visit) const {
   }
 }
 
-std::string Metrics::shown(uint64_t value, Unit unit) { return number_of(value, unit); }
+std::string Metrics::shown(uint64_t value, HistogramUnit unit) { return number_of(value, unit); }
 
 void Metrics::write(std::string& out) const {
   static constexpr std::string_view kKinds[] = {"counter", "gauge", "histogram"};

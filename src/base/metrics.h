@@ -46,7 +46,7 @@ class Gauge {
 
 // The unit of a histogram's values. kNanos values are nanoseconds, and are printed as seconds.
 // kPlain values are printed unchanged.
-enum class Unit : uint8_t { kNanos, kPlain };
+enum class HistogramUnit : uint8_t { kNanos, kPlain };
 
 class Metrics {
  public:
@@ -55,7 +55,7 @@ class Metrics {
   // [a-zA-Z_][a-zA-Z0-9_]*, and the name was never used for another kind of metric.
   Counter& counter(std::string_view name, std::string_view help, const Labels& labels = {});
   Gauge& gauge(std::string_view name, std::string_view help, const Labels& labels = {});
-  Histogram& histogram(std::string_view name, std::string_view help, Unit unit,
+  Histogram& histogram(std::string_view name, std::string_view help, HistogramUnit unit,
                        const Labels& labels = {});
 
   // Adds the values of another Metrics object. Counters, histograms and gauges are all summed.
@@ -70,26 +70,26 @@ class Metrics {
   struct Series {
     std::string_view name;
     std::string_view labels;  // the rendered labels, without braces
-    Unit unit = Unit::kPlain;
+    HistogramUnit unit = HistogramUnit::kPlain;
     const Counter* counter = nullptr;
     const Gauge* gauge = nullptr;
     const Histogram* histogram = nullptr;
   };
   void each(const std::function<void(const Series&)>& visit) const;
   // Formats a value for the output. Nanoseconds are converted to seconds.
-  [[nodiscard]] static std::string shown(uint64_t value, Unit unit);
+  [[nodiscard]] static std::string shown(uint64_t value, HistogramUnit unit);
 
  private:
   enum class Kind : uint8_t { kCounter, kGauge, kHistogram };
   struct Family {
     Kind kind;
-    Unit unit = Unit::kPlain;
+    HistogramUnit unit = HistogramUnit::kPlain;
     std::string help;
     std::map<std::string, size_t, std::less<>> series;  // rendered labels -> index in the deque
   };
 
-  Family& family(std::string_view name, std::string_view help, Kind kind, Unit unit);
-  static void write_histogram(std::string_view name, std::string_view labels, Unit unit,
+  Family& family(std::string_view name, std::string_view help, Kind kind, HistogramUnit unit);
+  static void write_histogram(std::string_view name, std::string_view labels, HistogramUnit unit,
                               const Histogram& histogram, std::string& out);
 
   std::map<std::string, Family, std::less<>> families_;

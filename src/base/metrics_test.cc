@@ -116,8 +116,8 @@ TEST(metrics, the_exposition_matches_the_expected_text) {
 
 TEST(metrics, a_histogram_is_cumulative_and_in_seconds) {
   Metrics metrics;
-  Histogram& histogram =
-      metrics.histogram("quorate_kv_put_seconds", "Time of a put.", Unit::kNanos, {{"group", "1"}});
+  Histogram& histogram = metrics.histogram("quorate_kv_put_seconds", "Time of a put.",
+                                           HistogramUnit::kNanos, {{"group", "1"}});
   histogram.record(Duration::micros(9));
   histogram.record(Duration::millis(1'500));
   std::string text;
@@ -136,8 +136,8 @@ TEST(metrics, every_line_matches_the_grammar_of_the_format) {
   Metrics metrics;
   metrics.counter("a_total", "A.", {{"x", "\\\"\n"}, {"y", ""}}).add(1ull << 60);
   metrics.gauge("b", "").set(INT64_MIN);
-  metrics.histogram("c_bytes", "C.", Unit::kPlain).record(100);
-  metrics.histogram("d_seconds", "D.", Unit::kNanos, {{"k", "v"}}).record(100);
+  metrics.histogram("c_bytes", "C.", HistogramUnit::kPlain).record(100);
+  metrics.histogram("d_seconds", "D.", HistogramUnit::kNanos, {{"k", "v"}}).record(100);
   std::string text;
   metrics.write(text);
   const std::regex comment(
@@ -162,13 +162,13 @@ TEST(metrics, shards_sum_up_and_references_stay_valid) {
   first.add(5);
   shards[1].counter("n_total", "N.", {{"a", "0"}}).add(7);
   shards[1].gauge("g", "G.").set(2);
-  shards[1].histogram("h", "H.", Unit::kPlain).record(1);
+  shards[1].histogram("h", "H.", HistogramUnit::kPlain).record(1);
   Metrics sum;
   sum.merge(shards[0]);
   sum.merge(shards[1]);
   EXPECT_EQ(sum.counter("n_total", "N.", {{"a", "0"}}).value(), 12u);
   EXPECT_EQ(sum.gauge("g", "G.").value(), 2);
-  EXPECT_EQ(sum.histogram("h", "H.", Unit::kPlain).count(), 1u);
+  EXPECT_EQ(sum.histogram("h", "H.", HistogramUnit::kPlain).count(), 1u);
 }
 
 }  // namespace

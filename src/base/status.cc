@@ -8,39 +8,40 @@ namespace quorate {
 namespace {
 
 constexpr std::array<CodeRow, 18> kCodes = {{
-    {Code::kOk, "ok", Retry::kNo, 200, "OK", "The request succeeded."},
-    {Code::kNotFound, "not_found", Retry::kNo, 404, "NOTFOUND", "The named object does not exist."},
-    {Code::kAlreadyExists, "already_exists", Retry::kNo, 409, "EXISTS",
+    {Code::kOk, "ok", RetrySafety::kNo, 200, "OK", "The request succeeded."},
+    {Code::kNotFound, "not_found", RetrySafety::kNo, 404, "NOTFOUND",
+     "The named object does not exist."},
+    {Code::kAlreadyExists, "already_exists", RetrySafety::kNo, 409, "EXISTS",
      "The object to be created already exists."},
-    {Code::kPreconditionFailed, "precondition_failed", Retry::kNo, 412, "PRECONDITION",
+    {Code::kPreconditionFailed, "precondition_failed", RetrySafety::kNo, 412, "PRECONDITION",
      "A condition of the request does not hold; nothing changed."},
-    {Code::kInvalidArgument, "invalid_argument", Retry::kNo, 400, "ERR",
+    {Code::kInvalidArgument, "invalid_argument", RetrySafety::kNo, 400, "ERR",
      "The request itself is wrong; nothing changed."},
-    {Code::kTooLarge, "too_large", Retry::kNo, 413, "TOOLARGE",
+    {Code::kTooLarge, "too_large", RetrySafety::kNo, 413, "TOOLARGE",
      "A key, value, batch or request is over its limit; nothing changed."},
-    {Code::kResourceExhausted, "resource_exhausted", Retry::kSafe, 429, "BUSY",
+    {Code::kResourceExhausted, "resource_exhausted", RetrySafety::kSafe, 429, "BUSY",
      "The server is temporarily out of capacity; nothing changed."},
-    {Code::kNotLeader, "not_leader", Retry::kSafe, 421, "NOTLEADER",
+    {Code::kNotLeader, "not_leader", RetrySafety::kSafe, 421, "NOTLEADER",
      "This node is not the leader of the group, and forwarding is disabled."},
-    {Code::kUnavailable, "unavailable", Retry::kSafe, 503, "CLUSTERDOWN",
+    {Code::kUnavailable, "unavailable", RetrySafety::kSafe, 503, "CLUSTERDOWN",
      "No leader can be reached; nothing was started."},
-    {Code::kTimeout, "timeout", Retry::kSafe, 504, "TIMEOUT",
+    {Code::kTimeout, "timeout", RetrySafety::kSafe, 504, "TIMEOUT",
      "A wait or a read took too long; nothing changed."},
-    {Code::kUnknownOutcome, "unknown_outcome", Retry::kWithKey, 504, "UNKNOWN",
+    {Code::kUnknownOutcome, "unknown_outcome", RetrySafety::kWithKey, 504, "UNKNOWN",
      "The request may or may not have been executed; retry with the same idempotency key."},
-    {Code::kDeadlock, "deadlock", Retry::kSafe, 409, "DEADLOCK",
+    {Code::kDeadlock, "deadlock", RetrySafety::kSafe, 409, "DEADLOCK",
      "Waiting would have caused a deadlock; this waiter was chosen as the victim."},
-    {Code::kLeaseLost, "lease_lost", Retry::kNo, 410, "LEASELOST",
+    {Code::kLeaseLost, "lease_lost", RetrySafety::kNo, 410, "LEASELOST",
      "The lease, token or receipt has expired or was superseded."},
-    {Code::kUnauthenticated, "unauthenticated", Retry::kNo, 401, "NOAUTH",
+    {Code::kUnauthenticated, "unauthenticated", RetrySafety::kNo, 401, "NOAUTH",
      "The request has no valid credentials."},
-    {Code::kPermissionDenied, "permission_denied", Retry::kNo, 403, "NOPERM",
+    {Code::kPermissionDenied, "permission_denied", RetrySafety::kNo, 403, "NOPERM",
      "The caller is authenticated but lacks the permission."},
-    {Code::kCorrupted, "corrupted", Retry::kNo, 500, "CORRUPTED",
+    {Code::kCorrupted, "corrupted", RetrySafety::kNo, 500, "CORRUPTED",
      "Stored or received data has a wrong checksum or an invalid format."},
-    {Code::kInternal, "internal", Retry::kNo, 500, "INTERNAL",
+    {Code::kInternal, "internal", RetrySafety::kNo, 500, "INTERNAL",
      "The server had an internal error; see the server log."},
-    {Code::kQuotaExceeded, "quota_exceeded", Retry::kNo, 507, "OOM",
+    {Code::kQuotaExceeded, "quota_exceeded", RetrySafety::kNo, 507, "OOM",
      "A quota or capacity is exhausted; nothing changed. Free some space before retrying."},
 }};
 
@@ -105,11 +106,11 @@ Reason reason_named(std::string_view name) {
   return row == kReasons.end() ? Reason::kNone : row->reason;
 }
 
-std::string_view name_of(Retry retry) {
+std::string_view name_of(RetrySafety retry) {
   switch (retry) {
-    case Retry::kNo: return "no";
-    case Retry::kSafe: return "safe";
-    case Retry::kWithKey: return "with_key";
+    case RetrySafety::kNo: return "no";
+    case RetrySafety::kSafe: return "safe";
+    case RetrySafety::kWithKey: return "with_key";
   }
   return "no";
 }

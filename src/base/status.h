@@ -64,7 +64,7 @@ enum class Reason : uint8_t {
   kOutOfDescriptors = 14,
 };
 
-enum class Retry : uint8_t {
+enum class RetrySafety : uint8_t {
   kNo,       // the same request will get the same answer
   kSafe,     // nothing happened; try again, after a pause
   kWithKey,  // it may have happened: retry only with the same idempotency key
@@ -73,7 +73,7 @@ enum class Retry : uint8_t {
 struct CodeRow {
   Code code;
   std::string_view name;  // as it appears in JSON and in the docs
-  Retry retry;
+  RetrySafety retry;
   int http;                  // HTTP status
   std::string_view resp;     // first word of a RESP error
   std::string_view meaning;  // one sentence for the docs
@@ -94,7 +94,7 @@ struct ReasonRow {
 [[nodiscard]] const ReasonRow& row_of(Reason reason);
 // Returns kNone for an unknown name: a newer node may know more reasons than its client.
 [[nodiscard]] Reason reason_named(std::string_view name);
-[[nodiscard]] std::string_view name_of(Retry retry);
+[[nodiscard]] std::string_view name_of(RetrySafety retry);
 
 class [[nodiscard]] Status {
  public:

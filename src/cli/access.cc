@@ -131,12 +131,12 @@ std::string shown_grant(const json::object& grant) {
 
 // ---- commands ----------------------------------------------------------------------------------
 
-Exit finish(Session& session, const Result<Answer>& answer, const std::string& said) {
+ExitCode finish(Session& session, const Result<Answer>& answer, const std::string& said) {
   if (!answer.ok()) {
     return session.fail(answer.status());
   }
   session.print(session.json() ? answer->body : said + "\n");
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 std::string shown_time(uint64_t millis) {
@@ -147,7 +147,7 @@ std::string shown_time(uint64_t millis) {
   return {text, std::strftime(text, sizeof(text), "%Y-%m-%dT%H:%M:%SZ", &utc)};
 }
 
-Exit list(Session& session, std::string_view kind) {
+ExitCode list(Session& session, std::string_view kind) {
   std::string after;
   json::array all;
   while (true) {
@@ -168,7 +168,7 @@ Exit list(Session& session, std::string_view kind) {
   }
   if (session.json()) {
     session.print(json::serialize(all) + "\n");
-    return Exit::kDone;
+    return ExitCode::kDone;
   }
   for (const json::value& each : all) {
     const json::object& object = each.as_object();
@@ -181,10 +181,10 @@ Exit list(Session& session, std::string_view kind) {
     }
     session.print(line + "\n");
   }
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
-Exit remove_principal(Session& session, std::string_view kind) {
+ExitCode remove_principal(Session& session, std::string_view kind) {
   client::Call call;
   const std::string& name = session.arguments().words[0];
   call.method = "DELETE";
@@ -192,16 +192,16 @@ Exit remove_principal(Session& session, std::string_view kind) {
   return finish(session, session.write(call), "removed " + name);
 }
 
-Exit list_users(Session& session) { return list(session, "users"); }
-Exit list_tokens(Session& session) { return list(session, "tokens"); }
-Exit remove_user(Session& session) { return remove_principal(session, "users"); }
-Exit remove_token(Session& session) { return remove_principal(session, "tokens"); }
+ExitCode list_users(Session& session) { return list(session, "users"); }
+ExitCode list_tokens(Session& session) { return list(session, "tokens"); }
+ExitCode remove_user(Session& session) { return remove_principal(session, "users"); }
+ExitCode remove_token(Session& session) { return remove_principal(session, "tokens"); }
 
-Exit put_user(Session& session) {
+ExitCode put_user(Session& session) {
   const Result<json::array> grants = grants_of(session.arguments());
   if (!grants.ok()) {
     session.fail(grants.status());
-    return Exit::kUsage;
+    return ExitCode::kUsage;
   }
   json::object body = {{"grants", *grants}};
   if (session.arguments().has("--password-stdin")) {
@@ -220,11 +220,11 @@ Exit put_user(Session& session) {
   return finish(session, session.write(call), "ok");
 }
 
-Exit create_token(Session& session) {
+ExitCode create_token(Session& session) {
   const Result<json::array> grants = grants_of(session.arguments());
   if (!grants.ok()) {
     session.fail(grants.status());
-    return Exit::kUsage;
+    return ExitCode::kUsage;
   }
   json::object body = {{"name", session.arguments().words[0]}, {"grants", *grants}};
   if (const auto ttl = session.arguments().value("--ttl")) {
@@ -240,7 +240,7 @@ Exit create_token(Session& session) {
   return finish(session, answer, get_bytes(object_of(answer), "token"));
 }
 
-Exit show_self(Session& session) {
+ExitCode show_self(Session& session) {
   client::Call call;
   call.target = "/access/self";
   const Result<Answer> answer = session.call(call);
@@ -253,7 +253,7 @@ Exit show_self(Session& session) {
   } else {
     session.print(name + "\n");
   }
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 // ---- the tables --------------------------------------------------------------------------------
@@ -339,12 +339,12 @@ std::span<const Command> token_commands() {
   return kCommands;
 }
 
-Exit user_main(const std::vector<std::string>& words, Io& io) {
+ExitCode user_main(const std::vector<std::string>& words, Io& io) {
   return run_command("user", "Manage users. Requires access.control = true.", user_commands(),
                      words, io);
 }
 
-Exit token_main(const std::vector<std::string>& words, Io& io) {
+ExitCode token_main(const std::vector<std::string>& words, Io& io) {
   return run_command("token", "Manage tokens for programs. Requires access.control = true.",
                      token_commands(), words, io);
 }

@@ -117,7 +117,7 @@ std::string describe_flags(std::span<const Flag> flags) {
 }
 
 Result<Duration> parse_span(std::string_view text, std::string_view flag,
-                            const SpanLimits& limits) {
+                            const DurationLimits& limits) {
   // The first unit that matches the end of the text is used, so "ms" must come before "s".
   constexpr std::pair<std::string_view, int64_t> kUnits[] = {
       {"ms", 1}, {"s", 1'000}, {"m", 60'000}, {"h", 3'600'000}, {"d", 86'400'000}, {"", 1'000}};

@@ -40,13 +40,13 @@ struct Arguments {
                                                 std::span<const Flag> common);
 [[nodiscard]] std::string describe_flags(std::span<const Flag> flags);
 
-struct SpanLimits {
+struct DurationLimits {
   Duration min = {};
   // The default of 100 years can be added to any time without overflow.
   Duration max = Duration::seconds(int64_t{36'500} * 86'400);
 };
 // Parses "1500ms", "30s", "10m", "2h", "7d", or a number of seconds. Errors name the flag.
 [[nodiscard]] Result<Duration> parse_span(std::string_view text, std::string_view flag,
-                                          const SpanLimits& limits = {});
+                                          const DurationLimits& limits = {});
 
 }  // namespace quorate::cli

@@ -231,7 +231,7 @@ bool are_all_led(const json::object& status) {
 
 // ---- commands ----------------------------------------------------------------------------------
 
-Exit status(Session& session) {
+ExitCode status(Session& session) {
   const Result<Answer> answer = session.call({.target = "/cluster/status"});
   if (!answer.ok()) {
     return session.fail(answer.status());
@@ -247,7 +247,7 @@ Exit status(Session& session) {
                   nodes_table(status));
     session.print(session.arguments().has("--groups") ? "\n" + groups_table(status) : "");
   }
-  return are_all_led(status) ? Exit::kDone : Exit::kUnavailable;
+  return are_all_led(status) ? ExitCode::kDone : ExitCode::kUnavailable;
 }
 
 // Formats a timestamp in local time, so that users can compare it with their clock or with the web
@@ -261,7 +261,7 @@ std::string time_of(uint64_t millis) {
 }
 
 // Prints the newest event last, as in a log.
-Exit events(Session& session) {
+ExitCode events(Session& session) {
   const std::string limit = session.arguments().value("--limit").value_or("20");
   const Result<Answer> answer =
       session.call({.target = "/cluster/events?limit=" + percent_encode(limit)});
@@ -278,7 +278,7 @@ Exit events(Session& session) {
   });
 }
 
-Exit change(Session& session, client::Call call, const std::string& done) {
+ExitCode change(Session& session, client::Call call, const std::string& done) {
   const Result<Answer> answer = session.write(std::move(call));
   if (answer.status().code() == Code::kUnknownOutcome) {
     return session.fail(
@@ -311,7 +311,7 @@ Result<uint64_t> number_of(const std::string& word) {
   return number;
 }
 
-Exit add(Session& session) {
+ExitCode add(Session& session) {
   const Arguments& arguments = session.arguments();
   json::object body = {{"raft", arguments.words[0]}};
   if (const auto http = arguments.value("--http")) {
@@ -329,7 +329,7 @@ Exit add(Session& session) {
                 "announced");
 }
 
-Exit remove(Session& session) {
+ExitCode remove(Session& session) {
   const Arguments& arguments = session.arguments();
   const Result<uint64_t> node = number_of(arguments.words[0]);
   if (!node.ok()) {
@@ -342,7 +342,7 @@ Exit remove(Session& session) {
                 arguments.has("--force") ? "removed" : "draining");
 }
 
-Exit replace(Session& session) {
+ExitCode replace(Session& session) {
   const Result<uint64_t> source = number_of(session.arguments().words[0]);
   const Result<uint64_t> target = number_of(session.arguments().words[1]);
   if (!source.ok() || !target.ok()) {
@@ -356,7 +356,7 @@ Exit replace(Session& session) {
                 "replacing");
 }
 
-Exit transfer(Session& session) {
+ExitCode transfer(Session& session) {
   const Result<uint64_t> group = number_of(session.arguments().words[0]);
   const Result<uint64_t> target = number_of(session.arguments().words[1]);
   if (!group.ok() || !target.ok()) {
@@ -368,11 +368,11 @@ Exit transfer(Session& session) {
                 "leadership handed over");
 }
 
-Exit rebalance(Session& session) {
+ExitCode rebalance(Session& session) {
   return change(session, {.method = "POST", .target = "/cluster/rebalance"}, "balanced");
 }
 
-Exit upgrade(Session& session) {
+ExitCode upgrade(Session& session) {
   if (session.arguments().words[0] != "finalize") {
     return session.usage_error("unknown action; use 'quorate cluster upgrade finalize'");
   }
@@ -383,7 +383,7 @@ Exit upgrade(Session& session) {
   });
 }
 
-Exit replication(Session& session) {
+ExitCode replication(Session& session) {
   const Result<uint64_t> replicas = number_of(session.arguments().words[0]);
   if (!replicas.ok()) {
     return session.usage_error(replicas.status().message());
@@ -394,7 +394,7 @@ Exit replication(Session& session) {
                 counted(*replicas, "replica") + " of each group, if there are enough nodes");
 }
 
-Exit leaders(Session& session) {
+ExitCode leaders(Session& session) {
   const std::string& list = session.arguments().words[0];
   json::array zones;
   std::istringstream names(list == "any" ? "" : list);
@@ -501,7 +501,7 @@ const Command kCommands[] = {
 
 std::span<const Command> cluster_commands() { return kCommands; }
 
-Exit cluster_main(const std::vector<std::string>& words, Io& io) {
+ExitCode cluster_main(const std::vector<std::string>& words, Io& io) {
   return run_command("cluster", "Manage the nodes, groups and leaders of a cluster.", kCommands,
                      words, io);
 }

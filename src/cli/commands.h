@@ -9,10 +9,10 @@
 
 namespace quorate::cli {
 
-[[nodiscard]] Exit cluster_main(const std::vector<std::string>& words, Io& io);
-[[nodiscard]] Exit top_main(const std::vector<std::string>& words, Io& io);
-[[nodiscard]] Exit user_main(const std::vector<std::string>& words, Io& io);
-[[nodiscard]] Exit token_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode cluster_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode top_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode user_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode token_main(const std::vector<std::string>& words, Io& io);
 
 [[nodiscard]] std::span<const Command> cluster_commands();
 [[nodiscard]] std::span<const Command> user_commands();

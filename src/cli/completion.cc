@@ -180,18 +180,18 @@ std::string completion_script(Shell shell, std::span<const CompletionWord> words
   return zsh_script(words);
 }
 
-Exit completion_main(std::span<const CompletionWord> words,
-                     const std::vector<std::string>& arguments, Io& io) {
+ExitCode completion_main(std::span<const CompletionWord> words,
+                         const std::vector<std::string>& arguments, Io& io) {
   if (!arguments.empty() && (arguments[0] == "help" || arguments[0] == "--help")) {
     io.out(kUsage);
-    return Exit::kDone;
+    return ExitCode::kDone;
   }
   if (arguments.size() != 1 || (arguments[0] != "bash" && arguments[0] != "zsh")) {
     io.error(kUsage);
-    return Exit::kUsage;
+    return ExitCode::kUsage;
   }
   io.out(completion_script(arguments[0] == "bash" ? Shell::kBash : Shell::kZsh, words));
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 }  // namespace quorate::cli

@@ -35,7 +35,7 @@ enum class Shell : uint8_t { kBash, kZsh };
 [[nodiscard]] std::string completion_script(Shell shell, std::span<const CompletionWord> words);
 
 // Runs `quorate completion bash|zsh`, which prints the script.
-[[nodiscard]] Exit completion_main(std::span<const CompletionWord> words,
-                                   const std::vector<std::string>& arguments, Io& io);
+[[nodiscard]] ExitCode completion_main(std::span<const CompletionWord> words,
+                                       const std::vector<std::string>& arguments, Io& io);
 
 }  // namespace quorate::cli

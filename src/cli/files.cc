@@ -57,15 +57,15 @@ Status check_readable(const std::string& path) {
   return Status::success();
 }
 
-Result<Lines> Lines::open(const std::string& path) {
+Result<LineReader> LineReader::open(const std::string& path) {
   File file(path == "-" ? nullptr : std::fopen(path.c_str(), "rb"));
   if (file == nullptr && path != "-") {
     return read_error(path);
   }
-  return Lines(std::move(file), path);
+  return LineReader(std::move(file), path);
 }
 
-Result<bool> Lines::next(std::string& line) {
+Result<bool> LineReader::next(std::string& line) {
   std::FILE* const file = file_ == nullptr ? stdin : file_.get();
   char* text = nullptr;
   size_t room = 0;

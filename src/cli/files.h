@@ -28,16 +28,16 @@ using File = std::unique_ptr<std::FILE, CloseFile>;
 [[nodiscard]] Status check_readable(const std::string& path);
 
 // Reads a file line by line, with one line in memory.
-class Lines {
+class LineReader {
  public:
   // "-" is standard input.
-  [[nodiscard]] static Result<Lines> open(const std::string& path);
+  [[nodiscard]] static Result<LineReader> open(const std::string& path);
   // Reads the next line into `line`, without the line terminator. Returns false at the end of the
   // file.
   [[nodiscard]] Result<bool> next(std::string& line);
 
  private:
-  Lines(File file, std::string path) : file_(std::move(file)), path_(std::move(path)) {}
+  LineReader(File file, std::string path) : file_(std::move(file)), path_(std::move(path)) {}
 
   File file_;  // none: standard input
   std::string path_;

@@ -21,7 +21,7 @@ class Files : public ::testing::Test {
   }
   // Returns the lines of the file, each followed by "|".
   [[nodiscard]] std::string lines() const {
-    Result<Lines> lines = Lines::open(path_);
+    Result<LineReader> lines = LineReader::open(path_);
     std::string all;
     for (std::string line; lines->next(line).value();) {
       all += line + "|";
@@ -52,7 +52,7 @@ TEST_F(Files, reading_a_directory_is_an_error) {
   EXPECT_EQ(read_file(directory).status().code(), Code::kNotFound);
   EXPECT_EQ(check_readable(directory).code(), Code::kNotFound);
   EXPECT_EQ(create_file(directory).status().code(), Code::kInvalidArgument);
-  Result<Lines> lines = Lines::open(directory);
+  Result<LineReader> lines = LineReader::open(directory);
   std::string line;
   EXPECT_EQ(lines->next(line).status().code(), Code::kNotFound);
   EXPECT_EQ(check_readable(path_).message(),

@@ -7,7 +7,7 @@
 
 namespace quorate::cli {
 
-std::string path_beside(const OtherProgram& program) {
+std::string path_beside(const ExternalProgram& program) {
   std::error_code ignored;
   return std::filesystem::read_symlink("/proc/self/exe", ignored).replace_filename(program.name);
 }
@@ -21,7 +21,7 @@ std::vector<char*> pointers_to(std::vector<std::string>& words) {
   return pointers;
 }
 
-Exit hand_over_to(const OtherProgram& program, std::vector<std::string> words, Io& io) {
+ExitCode hand_over_to(const ExternalProgram& program, std::vector<std::string> words, Io& io) {
   words.insert(words.begin(), std::string(program.name));
   const std::vector<char*> arguments = pointers_to(words);
   const std::string beside = path_beside(program);
@@ -30,7 +30,7 @@ Exit hand_over_to(const OtherProgram& program, std::vector<std::string> words, I
   io.error("quorate: " + std::string(program.what) + " is not installed: there is no " + beside +
            ", and it is not on the PATH.\nInstall the package " + std::string(program.package) +
            "_*.deb, or run this in a clone of Quorate: " + std::string(program.build) + "\n");
-  return Exit::kUsage;
+  return ExitCode::kUsage;
 }
 
 }  // namespace quorate::cli

@@ -11,18 +11,18 @@
 
 namespace quorate::cli {
 
-struct OtherProgram {
+struct ExternalProgram {
   std::string_view name;     // "quorate-stream"
   std::string_view what;     // "the stream engine"
   std::string_view build;    // the command that builds it in a clone
   std::string_view package;  // the Debian package that contains it
 };
 
-[[nodiscard]] std::string path_beside(const OtherProgram& program);
+[[nodiscard]] std::string path_beside(const ExternalProgram& program);
 // Returns the argument vector for exec and posix_spawn. It is valid as long as `words` is.
 [[nodiscard]] std::vector<char*> pointers_to(std::vector<std::string>& words);
 // Runs `program` with exec. If the program is not installed, prints an error and returns.
-[[nodiscard]] Exit hand_over_to(const OtherProgram& program, std::vector<std::string> words,
-                                Io& io);
+[[nodiscard]] ExitCode hand_over_to(const ExternalProgram& program, std::vector<std::string> words,
+                                    Io& io);
 
 }  // namespace quorate::cli

@@ -12,32 +12,33 @@ namespace quorate::cli {
 
 namespace json = boost::json;
 
-Target& Target::add(std::string_view name, std::string_view value) {
+UrlBuilder& UrlBuilder::add(std::string_view name, std::string_view value) {
   text_ += std::exchange(separator_, '&');
   text_.append(name).append("=").append(percent_encode(value));
   return *this;
 }
 
-Target& Target::pass(const Arguments& arguments, std::string_view flag, std::string_view name) {
+UrlBuilder& UrlBuilder::pass(const Arguments& arguments, std::string_view flag,
+                             std::string_view name) {
   if (const auto value = arguments.value(flag)) {
     add(name, *value);
   }
   return *this;
 }
 
-Target target_of(const Session& session, std::string path) {
-  Target target(std::move(path));
+UrlBuilder target_of(const Session& session, std::string path) {
+  UrlBuilder target(std::move(path));
   target.pass(session.arguments(), "--keyspace", "keyspace");
   target.pass(session.arguments(), "--fence", "fence");
   target.pass(session.arguments(), "--fence-domain", "fence_domain");
   return target;
 }
 
-Target target_of_key(const Session& session, std::string_view key, std::string_view verb) {
+UrlBuilder target_of_key(const Session& session, std::string_view key, std::string_view verb) {
   return target_of(session, "/v1/kv/" + percent_encode(key) + std::string(verb));
 }
 
-Target& pass_read_flags(const Session& session, Target& target) {
+UrlBuilder& pass_read_flags(const Session& session, UrlBuilder& target) {
   // Always send a consistency level. If a request has none and consensus.minority_reads is on, a
   // node that is cut off from the majority may return a stale value.
   return target

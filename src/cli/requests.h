@@ -16,13 +16,13 @@ namespace quorate::cli {
 using client::get_bytes;
 using client::put_bytes;
 
-// Target builds the path and query string of a request, such as "/v1/kv/KEY?a=b&c=d". pass() copies
-// a command-line flag to the query string, if the flag was given.
-class Target {
+// UrlBuilder builds the path and query string of a request, such as "/v1/kv/KEY?a=b&c=d". pass()
+// copies a command-line flag to the query string, if the flag was given.
+class UrlBuilder {
  public:
-  explicit Target(std::string path) : text_(std::move(path)) {}
-  Target& add(std::string_view name, std::string_view value);
-  Target& pass(const Arguments& arguments, std::string_view flag, std::string_view name);
+  explicit UrlBuilder(std::string path) : text_(std::move(path)) {}
+  UrlBuilder& add(std::string_view name, std::string_view value);
+  UrlBuilder& pass(const Arguments& arguments, std::string_view flag, std::string_view name);
   [[nodiscard]] const std::string& text() const { return text_; }
 
  private:
@@ -31,13 +31,13 @@ class Target {
 };
 
 // Like target_of(), for the path "/v1/kv/KEY". A non-empty `verb` is appended to that path.
-[[nodiscard]] Target target_of_key(const Session& session, std::string_view key,
-                                   std::string_view verb = {});
+[[nodiscard]] UrlBuilder target_of_key(const Session& session, std::string_view key,
+                                       std::string_view verb = {});
 // Returns a target with `path`, and with the values of --keyspace, --fence and --fence-domain if
 // they were given.
-[[nodiscard]] Target target_of(const Session& session, std::string path);
+[[nodiscard]] UrlBuilder target_of(const Session& session, std::string path);
 // Adds the values of --consistency and --bound to the target's query string.
-Target& pass_read_flags(const Session& session, Target& target);
+UrlBuilder& pass_read_flags(const Session& session, UrlBuilder& target);
 
 // These read a field of a response. A field that is missing or has another type is 0, false or
 // empty.
@@ -69,16 +69,16 @@ Target& pass_read_flags(const Session& session, Target& target);
 // Prints a response or its error, and returns the exit code. With --json it prints the body
 // unchanged, and otherwise the text that `line` returns for the parsed body.
 template <class Line>
-Exit show(Session& session, const Result<client::Answer>& answer, Line line) {
+ExitCode show(Session& session, const Result<client::Answer>& answer, Line line) {
   if (!answer.ok()) {
     return session.fail(answer.status());
   }
   if (session.json()) {
     session.print(answer->body);
-    return Exit::kDone;
+    return ExitCode::kDone;
   }
   session.print(line(object_of(answer)));
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 }  // namespace quorate::cli

@@ -67,7 +67,7 @@ Result<std::string> read_token(const std::string& text) {
   if (!text.starts_with("@")) {
     return text;
   }
-  Result<Lines> lines = Lines::open(text.substr(1));
+  Result<LineReader> lines = LineReader::open(text.substr(1));
   std::string line;
   const Result<bool> read = lines.ok() ? lines->next(line) : Result<bool>(lines.status());
   if (!read.ok() || line.empty()) {
@@ -154,12 +154,12 @@ bool asks_for_json(const std::vector<std::string>& words) {
 
 // Reports a usage error. With --json it is also printed as JSON to standard output, where a program
 // expects all errors.
-Exit wrong_usage(std::string_view text, std::string_view see, bool json, Io& io) {
+ExitCode wrong_usage(std::string_view text, std::string_view see, bool json, Io& io) {
   if (json) {
     io.out(json_of_error(Status(Code::kInvalidArgument, std::string(text))));
   }
   io.error("quorate: " + std::string(text) + "\nSee: quorate " + std::string(see) + "\n");
-  return Exit::kUsage;
+  return ExitCode::kUsage;
 }
 
 // Pairs of an alias and the command that it stands for. The aliases are names that users know from
@@ -207,14 +207,14 @@ std::string missing_name(const Command& command, const std::vector<std::string>&
   return (has_vowel ? "an " : "a ") + name + " must not be empty";
 }
 
-Exit run_found(std::string_view group, const Command& command,
-               const std::vector<std::string>& words, Io& io) {
+ExitCode run_found(std::string_view group, const Command& command,
+                   const std::vector<std::string>& words, Io& io) {
   const std::string see = "help " + path_of(group, command);
   const bool json = asks_for_json(words);
   Result<Arguments> arguments = parse_arguments(words, command.flags, kCommonFlags);
   if (arguments.ok() && arguments->has("--help")) {
     io.out(page(group, command));
-    return Exit::kDone;
+    return ExitCode::kDone;
   }
   if (!arguments.ok()) {
     return wrong_usage(arguments.status().message(), see, json, io);
@@ -320,19 +320,19 @@ Result<client::Options> read_client_options(const Arguments& arguments) {
   options.token = *token;
   options.user = environment("QUORATE_USER");
   options.password = environment("QUORATE_PASSWORD");
-  options.others = std::make_shared<client::OtherNodes>();
+  options.others = std::make_shared<client::NodeDiscovery>();
   return options;
 }
 
-Exit exit_of(Code code) {
+ExitCode exit_of(Code code) {
   switch (code) {
-    case Code::kOk: return Exit::kDone;
-    case Code::kUnknownOutcome: return Exit::kUnknown;
+    case Code::kOk: return ExitCode::kDone;
+    case Code::kUnknownOutcome: return ExitCode::kUnknown;
     case Code::kUnavailable:
     case Code::kTimeout:
     case Code::kNotLeader:
-    case Code::kResourceExhausted: return Exit::kUnavailable;
-    default: return Exit::kRefused;
+    case Code::kResourceExhausted: return ExitCode::kUnavailable;
+    default: return ExitCode::kRefused;
   }
 }
 
@@ -369,13 +369,15 @@ client::HttpClient Session::client_for(Duration wait) const {
   return client::HttpClient(std::move(options));
 }
 
-Status Session::stream(const client::Call& call, Duration silence, const client::OnPiece& piece) {
+Status Session::stream(const client::Call& call, Duration silence, const client::OnChunk& piece) {
   return client_.stream(call, silence, piece);
 }
 
-Exit Session::usage_error(std::string_view text) { return wrong_usage(text, see_, json(), io_); }
+ExitCode Session::usage_error(std::string_view text) {
+  return wrong_usage(text, see_, json(), io_);
+}
 
-Exit Session::fail_input(const Status& status) {
+ExitCode Session::fail_input(const Status& status) {
   if (status.code() == Code::kInvalidArgument) {
     return usage_error(status.message());
   }
@@ -388,7 +390,7 @@ void Session::tell_done(std::string_view verb, uint64_t count) {
   }
 }
 
-Exit Session::fail(const Status& status) {
+ExitCode Session::fail(const Status& status) {
   if (json()) {
     io_.out(json_of_error(status));
   } else {
@@ -397,13 +399,14 @@ Exit Session::fail(const Status& status) {
   return exit_of(status.code());
 }
 
-Exit run_command(std::string_view group, std::string_view intro, std::span<const Command> commands,
-                 const std::vector<std::string>& words, Io& io) {
+ExitCode run_command(std::string_view group, std::string_view intro,
+                     std::span<const Command> commands, const std::vector<std::string>& words,
+                     Io& io) {
   const bool helps =
       !words.empty() && (words[0] == "help" || words[0] == "--help" || words[0] == "-h");
   if (words.empty() || (helps && words.size() == 1)) {
     (words.empty() ? io.error : io.out)(overview(group, intro, commands));
-    return words.empty() ? Exit::kUsage : Exit::kDone;
+    return words.empty() ? ExitCode::kUsage : ExitCode::kDone;
   }
   const std::string& name = words[helps ? 1 : 0];
   const Command* command = find_command(name, commands);
@@ -419,16 +422,16 @@ Exit run_command(std::string_view group, std::string_view intro, std::span<const
   }
   if (helps) {
     io.out(page(group, *command));
-    return Exit::kDone;
+    return ExitCode::kDone;
   }
   return run_found(group, *command, {words.begin() + 1, words.end()}, io);
 }
 
-Exit run_single(const Command& command, const std::vector<std::string>& words, Io& io) {
+ExitCode run_single(const Command& command, const std::vector<std::string>& words, Io& io) {
   const bool helps = !words.empty() && (words[0] == "help" || words[0] == "-h");
   if (helps) {
     io.out(page("", command));
-    return Exit::kDone;
+    return ExitCode::kDone;
   }
   return run_found("", command, words, io);
 }
@@ -467,7 +470,7 @@ Io standard_io() {
   io.out = [](std::string_view text) {
     if (!std::cout.write(text.data(), static_cast<std::streamsize>(text.size())).flush()) {
       std::cerr << "quorate: cannot write to standard output: " << std::strerror(errno) << "\n";
-      std::exit(static_cast<int>(Exit::kRefused));
+      std::exit(static_cast<int>(ExitCode::kRefused));
     }
   };
   io.error = [](std::string_view text) {

@@ -18,14 +18,14 @@
 namespace quorate::cli {
 
 // The exit codes.
-enum class Exit : int {
+enum class ExitCode : int {
   kDone = 0,
   kRefused = 1,      // not found, a condition does not hold, ...
   kUsage = 2,        // the command line itself is wrong
   kUnavailable = 3,  // no response, and nothing was done
   kUnknown = 4,      // no response, and the outcome is unknown
 };
-[[nodiscard]] Exit exit_of(Code code);
+[[nodiscard]] ExitCode exit_of(Code code);
 
 struct Io {
   std::function<void(std::string_view)> out;
@@ -66,7 +66,7 @@ class Session {
   [[nodiscard]] Result<client::Answer> write(client::Call call);
   // Reads a streaming response; see HttpClient::stream.
   [[nodiscard]] Status stream(const client::Call& call, Duration silence,
-                              const client::OnPiece& piece);
+                              const client::OnChunk& piece);
   // Returns the client's options, for commands that open their own connections.
   [[nodiscard]] const client::Options& client_options() const { return options_; }
   // Returns a client for calls that may block in the cluster for up to `wait`, such as acquiring a
@@ -74,12 +74,12 @@ class Session {
   [[nodiscard]] client::HttpClient client_for(Duration wait) const;
   [[nodiscard]] RetryTimer retry_timer() const { return RetryTimer(options_.timeout); }
   // Prints the error and returns the exit code.
-  Exit fail(const Status& status);
-  // Reports that the command line is wrong, and returns Exit::kUsage. Use it before any request is
-  // sent.
-  Exit usage_error(std::string_view text);
+  ExitCode fail(const Status& status);
+  // Reports that the command line is wrong, and returns ExitCode::kUsage. Use it before any request
+  // is sent.
+  ExitCode usage_error(std::string_view text);
   // Reports that the input for a request is invalid (a usage error) or could not be read.
-  Exit fail_input(const Status& status);
+  ExitCode fail_input(const Status& status);
   // Tells the user how far a command with many steps got; call it before fail(). Unless `count` is
   // zero, it prints a line such as "stored 1000 before the error".
   void tell_done(std::string_view verb, uint64_t count);
@@ -102,23 +102,23 @@ struct Command {
   std::span<const Flag> flags;
   size_t words_min = 0;
   size_t words_max = 0;
-  Exit (*run)(Session& session) = nullptr;
+  ExitCode (*run)(Session& session) = nullptr;
   // Set instead of `run` if the command is generated from a service's verb (verb_commands.h).
   const VerbCommand* verb = nullptr;
 };
 
 // Runs "quorate GROUP COMMAND ...": finds the command in `commands`, parses its arguments and runs
 // it. Also handles "help" and --help.
-[[nodiscard]] Exit run_command(std::string_view group, std::string_view intro,
-                               std::span<const Command> commands,
-                               const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode run_command(std::string_view group, std::string_view intro,
+                                   std::span<const Command> commands,
+                                   const std::vector<std::string>& words, Io& io);
 
 // Finds a command by its name or a synonym: "set" finds put. Returns null if there is none.
 [[nodiscard]] const Command* find_command(std::string_view name, std::span<const Command> commands);
 
 // Runs a top-level command that has no subcommands, such as "quorate top".
-[[nodiscard]] Exit run_single(const Command& command, const std::vector<std::string>& words,
-                              Io& io);
+[[nodiscard]] ExitCode run_single(const Command& command, const std::vector<std::string>& words,
+                                  Io& io);
 
 [[nodiscard]] std::span<const Flag> common_flags();
 // Reads the addresses of the cluster and the credentials from the flags or the environment.

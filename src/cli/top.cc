@@ -25,7 +25,7 @@ using SteadyTime = std::chrono::steady_clock::time_point;
 
 constexpr Duration kAskTimeout = Duration::millis(900);
 
-struct Sample {
+struct MetricsSample {
   bool answered = false;
   SteadyTime at;
   MetricSums metrics;
@@ -35,11 +35,11 @@ struct Node {
   uint64_t id = 0;
   std::string http;
   std::string state;
-  Sample before;
-  Sample now;
+  MetricsSample before;
+  MetricsSample now;
 };
 
-double sum(const Sample& sample, std::string_view name) {
+double sum(const MetricsSample& sample, std::string_view name) {
   const auto at = sample.metrics.find(name);
   if (at == sample.metrics.end()) {
     return 0;
@@ -324,7 +324,7 @@ Result<uint64_t> positive(const Arguments& arguments, std::string_view flag, uin
   return number;
 }
 
-Exit run_top(Session& session) {
+ExitCode run_top(Session& session) {
   const Result<Duration> interval =
       parse_span(session.arguments().value("--interval").value_or("1s"), "--interval",
                  {.min = Duration::millis(100), .max = Duration::seconds(86'400)});
@@ -357,7 +357,7 @@ Exit run_top(Session& session) {
       std::this_thread::sleep_for(std::chrono::nanoseconds(interval->nanos()));
     }
   }
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 constexpr Flag kFlags[] = {{"--interval", "DURATION", "time between updates (default: 1s)"},
@@ -382,7 +382,7 @@ const Command kCommand = {
 
 std::span<const Flag> top_flags() { return kFlags; }
 
-Exit top_main(const std::vector<std::string>& words, Io& io) {
+ExitCode top_main(const std::vector<std::string>& words, Io& io) {
   return run_single(kCommand, words, io);
 }
 

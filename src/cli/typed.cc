@@ -8,7 +8,7 @@
 
 namespace quorate::cli {
 
-client::Texts passed(const Session& session, FlagNames flags, client::Texts more) {
+client::ExtraFields passed(const Session& session, FlagNames flags, client::ExtraFields more) {
   for (const std::string_view flag : flags) {
     if (const auto value = session.arguments().value(flag)) {
       std::string name(flag.substr(2));
@@ -19,7 +19,7 @@ client::Texts passed(const Session& session, FlagNames flags, client::Texts more
   return more;
 }
 
-Status print_items(Session& session, const client::Body& page, std::string_view list) {
+Status print_items(Session& session, const client::ResponseBody& page, std::string_view list) {
   if (!page.tree.get_object().contains(list)) {
     return Status(Code::kInternal, "the response has no " + std::string(list));
   }

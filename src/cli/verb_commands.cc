@@ -185,7 +185,7 @@ Status read_call(const VerbCommand& command, const Session& session, client::Cal
       RETURN_IF_ERROR(put_flag(field, flag, arguments.value(flag).value_or(""), body));
     }
   }
-  Target target(std::move(path));
+  UrlBuilder target(std::move(path));
   for (const FieldInfo& field : command.fields) {
     if (command.route.asks(field) && !field.is_required && arguments.has(flag_of(field))) {
       target.add(field.name, value_of(field).empty() ? "true" : *arguments.value(flag_of(field)));
@@ -298,7 +298,7 @@ std::string said_of(const verb::Verb& verb, const json::object& answer) {
   return fill(verb.said, answer);
 }
 
-Exit run_verb(const VerbCommand& command, Session& session) {
+ExitCode run_verb(const VerbCommand& command, Session& session) {
   client::Call call;
   if (const Status status = read_call(command, session, call); !status.ok()) {
     return session.usage_error(status.message());
@@ -306,10 +306,10 @@ Exit run_verb(const VerbCommand& command, Session& session) {
   const verb::Verb& verb = command.verb->verb;
   const Result<client::Answer> answer =
       command.verb->is_query ? session.call(std::move(call)) : session.write(std::move(call));
-  const Exit exit =
+  const ExitCode exit =
       show(session, answer, [&verb](const json::object& said) { return said_of(verb, said); });
   const bool has_undone = tell_undone(verb, object_of(answer), session);
-  return exit == Exit::kDone && has_undone ? Exit::kRefused : exit;
+  return exit == ExitCode::kDone && has_undone ? ExitCode::kRefused : exit;
 }
 
 std::vector<Command> verb_commands(const verb::ServiceInfo& service,

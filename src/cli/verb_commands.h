@@ -23,7 +23,7 @@ namespace quorate::cli {
 // freed.
 [[nodiscard]] std::vector<Command> verb_commands(const verb::ServiceInfo& service,
                                                  std::span<const Command> exceptions);
-[[nodiscard]] Exit run_verb(const VerbCommand& command, Session& session);
+[[nodiscard]] ExitCode run_verb(const VerbCommand& command, Session& session);
 
 // Returns the name of the flag for a field, such as "--keep-ttl" for keep_ttl.
 [[nodiscard]] std::string flag_of(const verb::FieldInfo& field);

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Front: the interface through which services and protocols read through their node's cache. The
-// node implements it. All methods except hit() must be called on the node's event loop.
+// CacheFront: the interface through which services and protocols read through their node's cache.
+// The node implements it. All methods except hit() must be called on the node's event loop.
 #pragma once
 
 #include <cstdint>
@@ -15,23 +15,23 @@
 namespace quorate::coherence {
 
 // A linearizable query whose response this node may cache.
-struct Read {
+struct CacheableRead {
   state::Query query;   // the query; its read mode is ignored
   LineId line;          // identifies the data (the key) on which the response depends
   uint32_t region = 0;  // the cache region whose memory limit the response counts against
 };
 
-class Front {
+class CacheFront {
  public:
-  virtual ~Front() = default;
+  virtual ~CacheFront() = default;
   // Serves the read from the cache if the cached response is known to be current, otherwise from
   // the group's leader. `done` may run before read() returns, and must not call the other methods
-  // of Front.
-  virtual void read(const Read& read, state::Done done) = 0;
+  // of CacheFront.
+  virtual void read(const CacheableRead& read, state::Done done) = 0;
   // Returns true and sets `answer` if an up-to-date response is cached; otherwise the caller must
-  // use read(). Any thread may call hit() if the cache is protected by a lock (see Exclusion), as
+  // use read(). Any thread may call hit() if the cache is protected by a lock (see CacheMutex), as
   // in an embedded node.
-  [[nodiscard]] virtual bool hit(const Read& read, std::string& answer) = 0;
+  [[nodiscard]] virtual bool hit(const CacheableRead& read, std::string& answer) = 0;
   // Asks the group's leader to change a value that lives only in its memory, not in the Raft log.
   // The request body is a HomeRequest, and the response a HomeAnswer. To read such a value, call
   // read() with the service kCache.

@@ -33,12 +33,12 @@ Duration certain_part(Duration left) { return left / 4 * 3; }
 
 // ---- reads --------------------------------------------------------------------------------------
 
-const Line* Holder::find(const Asked& asked, Instant now) {
+const CacheLine* CacheHolder::find(const LineQuery& asked, Instant now) {
   const auto found = lines_.find(asked.line);
   if (found == lines_.end()) {
     return nullptr;
   }
-  Line& line = found->second;
+  CacheLine& line = found->second;
   if (!is_good(line, now) || line.query != asked.query) {
     return nullptr;
   }
@@ -48,7 +48,7 @@ const Line* Holder::find(const Asked& asked, Instant now) {
   return &line;
 }
 
-bool Holder::is_leased(const Scope& scope, Instant now) const {
+bool CacheHolder::is_leased(const LeaseScope& scope, Instant now) const {
   // A cached response may be served only while this node's cache lease is valid. The lease's
   // session number must also be the same as when the response was cached. Markers such as [9] in
   // this file refer to the rules in docs/internals/cache.md.
@@ -58,12 +58,12 @@ bool Holder::is_leased(const Scope& scope, Instant now) const {
   return is_of_session && (now < lease.end || MUTANT(cache_serves_without_a_lease));  // [1]
 }
 
-bool Holder::is_good(const Line& line, Instant now) const {
-  const Scope& scope = scopes_[line.scope.at];
+bool CacheHolder::is_good(const CacheLine& line, Instant now) const {
+  const LeaseScope& scope = scopes_[line.scope.at];
   return scope.number == line.scope.number && is_leased(scope, now) && now < line.end;
 }
 
-Holder::Miss Holder::miss(const Asked& asked, ReaderId reader, Instant now) {
+CacheHolder::Miss CacheHolder::miss(const LineQuery& asked, ReaderId reader, Instant now) {
   ++region_of(asked.region).counts.misses;
   const auto current = current_.find(asked.line);
   if (current != current_.end()) {
@@ -89,7 +89,7 @@ Holder::Miss Holder::miss(const Asked& asked, ReaderId reader, Instant now) {
   return {id, true};
 }
 
-Holder::Request Holder::extract_request(RequestId id) {
+CacheHolder::Request CacheHolder::extract_request(RequestId id) {
   const auto found = requests_.find(id);
   ASSERT(found != requests_.end(), "the request is unknown or has already completed");
   Request request = std::move(found->second);
@@ -101,11 +101,11 @@ Holder::Request Holder::extract_request(RequestId id) {
   return request;
 }
 
-Holder::Filled Holder::filled(RequestId id, NodeId home, const Fill& fill, std::string_view answer,
-                              Instant now) {
+CacheHolder::FillResult CacheHolder::filled(RequestId id, NodeId home, const FillHeader& fill,
+                                            std::string_view answer, Instant now) {
   const Request request = extract_request(id);
   region_of(request.region).counts.messages += home == self_ ? 0 : kMessagesEach;
-  Filled result{request.first, request.later};
+  FillResult result{request.first, request.later};
   if (fill.keep) {
     if (fill.lease > Duration()) {
       lend(leases_[lease_of(home)], {request.sent, fill.session, fill.lease});
@@ -134,16 +134,17 @@ Holder::Filled Holder::filled(RequestId id, NodeId home, const Fill& fill, std::
   return result;
 }
 
-Holder::Filled Holder::failed(RequestId id) {
+CacheHolder::FillResult CacheHolder::failed(RequestId id) {
   const Request request = extract_request(id);
   return {request.first, request.later};
 }
 
-void Holder::keep(const Request& request, uint32_t scope, Duration left, std::string_view answer) {
+void CacheHolder::keep(const Request& request, uint32_t scope, Duration left,
+                       std::string_view answer) {
   erase(request.line);
   Region& region = region_of(request.region);
   const bool is_forever = left > Duration::seconds(100LL * 365 * 86'400);
-  Line& line = lines_[request.line];
+  CacheLine& line = lines_[request.line];
   line.id = request.line;
   line.region = &region;
   line.scope = {scope, scopes_[scope].number};
@@ -161,7 +162,7 @@ void Holder::keep(const Request& request, uint32_t scope, Duration left, std::st
 
 // ---- leases and invalidations -------------------------------------------------------------------
 
-uint32_t Holder::lease_of(NodeId home) {
+uint32_t CacheHolder::lease_of(NodeId home) {
   const auto found = std::find_if(leases_.begin(), leases_.end(),
                                   [home](const Lease& lease) { return lease.home == home; });
   if (found != leases_.end()) {
@@ -171,13 +172,13 @@ uint32_t Holder::lease_of(NodeId home) {
   return static_cast<uint32_t>(leases_.size() - 1);
 }
 
-uint32_t Holder::scope_of(uint32_t lease, GroupId group) {
+uint32_t CacheHolder::scope_of(uint32_t lease, GroupId group) {
   const auto [place, is_new] =
       scope_places_.try_emplace({lease, group}, static_cast<uint32_t>(scopes_.size()));
   if (is_new) {
     scopes_.push_back({.lease = lease});
   }
-  Scope& scope = scopes_[place->second];
+  LeaseScope& scope = scopes_[place->second];
   if (is_new || scope.session != leases_[lease].session) {
     scope.session = leases_[lease].session;
     scope.number = next_scope_++;
@@ -185,22 +186,23 @@ uint32_t Holder::scope_of(uint32_t lease, GroupId group) {
   return place->second;
 }
 
-void Holder::granted(NodeId home, const Grant& grant) {
+void CacheHolder::granted(NodeId home, const LeaseGrant& grant) {
   Lease& lease = leases_[lease_of(home)];
   const bool is_asked = std::count(lease.asked.begin(), lease.asked.end(), grant.sent) != 0;
-  if (is_asked || MUTANT(cache_takes_grants_of_others)) {  // see Holder::granted() in holder.h [17]
+  if (is_asked ||
+      MUTANT(cache_takes_grants_of_others)) {  // see CacheHolder::granted() in holder.h [17]
     lend(lease, grant);
   }
 }
 
-void Holder::renewing(NodeId home, Instant now) {
+void CacheHolder::renewing(NodeId home, Instant now) {
   Lease& lease = leases_[lease_of(home)];
   lease.asked[lease.asks++ % lease.asked.size()] = now;
 }
 
 // Updates the cache lease from the leader's reply to a renewal. Replies may arrive out of order, so
 // a reply to an older renewal is ignored.
-void Holder::lend(Lease& lease, const Grant& grant) {
+void CacheHolder::lend(Lease& lease, const LeaseGrant& grant) {
   if (grant.sent <= lease.sent) {
     return;
   }
@@ -211,7 +213,7 @@ void Holder::lend(Lease& lease, const Grant& grant) {
   lease.end = grant.sent + with_margin(grant.lease);
 }
 
-void Holder::invalidate(NodeId home, const Invalidation& invalidation) {
+void CacheHolder::invalidate(NodeId home, const Invalidation& invalidation) {
   if (home != self_) {
     count_invalidation(invalidation, lease_of(home));
   }
@@ -231,7 +233,7 @@ void Holder::invalidate(NodeId home, const Invalidation& invalidation) {
   }
 }
 
-void Holder::count_invalidation(const Invalidation& invalidation, uint32_t lease) {
+void CacheHolder::count_invalidation(const Invalidation& invalidation, uint32_t lease) {
   std::vector<Region*> regions;
   const auto add = [&regions](Region* region) {
     if (std::find(regions.begin(), regions.end(), region) == regions.end()) {
@@ -258,14 +260,14 @@ void Holder::count_invalidation(const Invalidation& invalidation, uint32_t lease
   }
 }
 
-void Holder::make_void(LineId line) {
+void CacheHolder::make_void(LineId line) {
   if (const auto current = current_.find(line); current != current_.end()) {
     requests_.at(current->second).is_void = true;
     current_.erase(current);
   }
 }
 
-void Holder::make_void(GroupId group) {
+void CacheHolder::make_void(GroupId group) {
   for (auto& [id, request] : requests_) {
     if (request.group == group) {
       make_void(request.line);
@@ -273,7 +275,7 @@ void Holder::make_void(GroupId group) {
   }
 }
 
-std::vector<NodeId> Holder::take_renewals(Instant now) {
+std::vector<NodeId> CacheHolder::take_renewals(Instant now) {
   std::vector<NodeId> homes;
   for (Lease& lease : leases_) {
     if (lease.renewals_left > 0) {
@@ -289,15 +291,17 @@ std::vector<NodeId> Holder::take_renewals(Instant now) {
 
 // ---- eviction -----------------------------------------------------------------------------------
 
-Region& Holder::region_of(uint32_t number) { return regions_.try_emplace(number).first->second; }
+Region& CacheHolder::region_of(uint32_t number) {
+  return regions_.try_emplace(number).first->second;
+}
 
-void Holder::set_region(uint32_t number, const RegionOptions& options) {
+void CacheHolder::set_region(uint32_t number, const RegionOptions& options) {
   Region& region = region_of(number);
   region.set_options(options);
   make_room(region);
 }
 
-std::map<uint32_t, RegionStats> Holder::stats(Instant now) const {
+std::map<uint32_t, RegionStats> CacheHolder::stats(Instant now) const {
   std::map<uint32_t, RegionStats> all;
   for (const auto& [number, region] : regions_) {
     RegionStats& stats = all.emplace(number, region.stats()).first->second;
@@ -310,20 +314,20 @@ std::map<uint32_t, RegionStats> Holder::stats(Instant now) const {
   return all;
 }
 
-bool Holder::holds(LineId id, Instant now) const {
+bool CacheHolder::holds(LineId id, Instant now) const {
   const auto line = lines_.find(id);
   return line != lines_.end() && is_good(line->second, now);
 }
 
-void Holder::erase(LineId id) {
+void CacheHolder::erase(LineId id) {
   if (const auto found = lines_.find(id); found != lines_.end()) {
     found->second.region->removing(found->second);
     lines_.erase(found);
   }
 }
 
-void Holder::make_room(Region& region) {
-  while (Line* const victim = region.victim()) {
+void CacheHolder::make_room(Region& region) {
+  while (CacheLine* const victim = region.victim()) {
     ++region.counts.evictions;
     erase(victim->id);
   }

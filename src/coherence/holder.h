@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Holder: the side of the cache protocol that stores cache lines (cached responses) and serves
+// CacheHolder: the side of the cache protocol that stores cache lines (cached responses) and serves
 // hits. There is one per node. The "home" of a line is the leader of its Raft group.
 //
 //   find()            returns a hit, or null
@@ -12,8 +12,8 @@
 // carries a session number. If this node fails to acknowledge an invalidation, the home changes
 // that number, and all lines that were cached under the old number become invalid.
 //
-// All lines from the same home and group refer to one small record, a Scope. Changing the Scope's
-// number invalidates all of these lines in constant time.
+// All lines from the same home and group refer to one small record, a LeaseScope. Changing the
+// LeaseScope's number invalidates all of these lines in constant time.
 //
 // Numbers in brackets refer to the rules in docs/internals/cache.md. The class is deterministic and
 // has no clock: the caller passes in the time.
@@ -36,13 +36,13 @@
 
 namespace quorate::coherence {
 
-class Holder {
+class CacheHolder {
  public:
   // Identifies a reader that waits for a response.
   using ReaderId = uint64_t;
   using RequestId = uint64_t;
 
-  struct Asked {
+  struct LineQuery {
     GroupId group;
     LineId line;
     uint32_t region = 0;
@@ -52,34 +52,34 @@ class Holder {
     RequestId request = 0;
     bool is_new = false;  // the caller must send the request
   };
-  struct Filled {
+  struct FillResult {
     std::vector<ReaderId> served;
     std::vector<ReaderId> again;  // readers that must retry; the response may be too old for them
   };
 
   // `self` is this node's id. Requests for which this node is the leader are not counted as
   // messages in the statistics.
-  explicit Holder(NodeId self = {}) : self_(self) {}
+  explicit CacheHolder(NodeId self = {}) : self_(self) {}
 
   // Returns the cache entry, or null on a miss. The pointer is valid until the next call. REQUIRES:
   // `now` was read from the clock after the client's request arrived; with an earlier time, an
   // expired lease could look valid.
-  [[nodiscard]] const Line* find(const Asked& asked, Instant now);
-  [[nodiscard]] Miss miss(const Asked& asked, ReaderId reader, Instant now);
+  [[nodiscard]] const CacheLine* find(const LineQuery& asked, Instant now);
+  [[nodiscard]] Miss miss(const LineQuery& asked, ReaderId reader, Instant now);
   // Handles the response from the group leader `home`, and caches it if the response's header,
   // `fill`, allows that.
-  [[nodiscard]] Filled filled(RequestId request, NodeId home, const Fill& fill,
-                              std::string_view answer, Instant now);
+  [[nodiscard]] FillResult filled(RequestId request, NodeId home, const FillHeader& fill,
+                                  std::string_view answer, Instant now);
   // Reports the failure of a request to the leader, for which several readers may be waiting. In
   // the result, `served` lists the readers that get the error, and `again` lists those that must
   // retry.
-  [[nodiscard]] Filled failed(RequestId request);
+  [[nodiscard]] FillResult failed(RequestId request);
 
   // Handles a cache lease that the leader `home` has granted. The lease is ignored unless this
   // process has recently requested it. The reason is that the monotonic clock restarts at zero
   // after a reboot, so a lease that was meant for the previous process could appear to last far
   // into the future (rule 17 in docs/internals/cache.md).
-  void granted(NodeId home, const Grant& grant);
+  void granted(NodeId home, const LeaseGrant& grant);
   void invalidate(NodeId home, const Invalidation& invalidation);
   // Returns the leaders that this node should ask to renew its cache lease: those whose cached
   // responses were read recently. Called once per heartbeat interval.
@@ -106,7 +106,7 @@ class Holder {
     std::array<Instant, 64> asked = {};
     size_t asks = 0;
   };
-  struct Scope {
+  struct LeaseScope {
     uint32_t lease = 0;  // index into leases_
     uint64_t session = 0;
     // A generation number. Each response cached from this leader and group stores a copy, and is
@@ -124,9 +124,9 @@ class Holder {
     std::vector<ReaderId> later;
   };
 
-  static void lend(Lease& lease, const Grant& grant);
-  [[nodiscard]] bool is_leased(const Scope& scope, Instant now) const;
-  [[nodiscard]] bool is_good(const Line& line, Instant now) const;
+  static void lend(Lease& lease, const LeaseGrant& grant);
+  [[nodiscard]] bool is_leased(const LeaseScope& scope, Instant now) const;
+  [[nodiscard]] bool is_good(const CacheLine& line, Instant now) const;
   [[nodiscard]] uint32_t lease_of(NodeId home);
   [[nodiscard]] uint32_t scope_of(uint32_t lease, GroupId group);
   void keep(const Request& request, uint32_t scope, Duration left, std::string_view answer);
@@ -141,10 +141,10 @@ class Holder {
   void count_invalidation(const Invalidation& invalidation, uint32_t lease);
 
   const NodeId self_;
-  std::unordered_map<LineId, Line, LineHash> lines_;
+  std::unordered_map<LineId, CacheLine, LineHash> lines_;
   std::map<uint32_t, Region> regions_;
   std::vector<Lease> leases_;
-  std::vector<Scope> scopes_;
+  std::vector<LeaseScope> scopes_;
   // Maps a lease (an index into leases_) and a group to an index into scopes_.
   std::map<std::pair<uint32_t, GroupId>, uint32_t> scope_places_;
   uint64_t next_scope_ = 1;

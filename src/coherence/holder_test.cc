@@ -44,13 +44,14 @@ class OneLine {
     if (holder.find(kAsked, now) != nullptr) {
       return "serve";
     }
-    const Holder::Miss miss = holder.miss(kAsked, ++readers_, now);
+    const CacheHolder::Miss miss = holder.miss(kAsked, ++readers_, now);
     request_ = miss.request;
     return miss.is_new ? "get" : "wait";
   }
   std::string fill(uint64_t session) {
-    const Holder::Filled filled = holder.filled(*std::exchange(request_, std::nullopt), kHome,
-                                                {.keep = true, .session = session}, "a", now);
+    const CacheHolder::FillResult filled =
+        holder.filled(*std::exchange(request_, std::nullopt), kHome,
+                      {.keep = true, .session = session}, "a", now);
     return "serve " + std::to_string(filled.served.size()) +
            (filled.again.empty() ? "" : ", again " + std::to_string(filled.again.size()));
   }
@@ -63,14 +64,14 @@ class OneLine {
     return holder.holds(kLine, now) ? 'S' : 'I';
   }
 
-  Holder holder;
+  CacheHolder holder;
   Instant now = at(1'000);
 
-  static constexpr Holder::Asked kAsked{kGroup, kLine, 0, "get k"};
+  static constexpr CacheHolder::LineQuery kAsked{kGroup, kLine, 0, "get k"};
 
  private:
-  std::optional<Holder::RequestId> request_;
-  Holder::ReaderId readers_ = 0;
+  std::optional<CacheHolder::RequestId> request_;
+  CacheHolder::ReaderId readers_ = 0;
 };
 
 struct Cell {
@@ -202,8 +203,8 @@ TEST(cache_holder, counts_the_messages_about_each_region) {
   EXPECT_EQ(messages(0), 4u) << "an invalidation and its answer";
   line.invalidate();
   EXPECT_EQ(messages(0), 4u) << "it holds nothing there any more";
-  constexpr Holder::Asked kOther{kGroup, LineId(6), 1, "get i"};
-  const Holder::Miss miss = line.holder.miss(kOther, 70, line.now);
+  constexpr CacheHolder::LineQuery kOther{kGroup, LineId(6), 1, "get i"};
+  const CacheHolder::Miss miss = line.holder.miss(kOther, 70, line.now);
   line.holder.invalidate(kHome, {.number = 2, .group = kGroup, .lines = {kOther.line}});
   EXPECT_EQ(messages(1), 2u) << "the answer to a request on its way becomes void";
   (void)line.holder.filled(miss.request, kHome, {}, "a", line.now);
@@ -212,8 +213,8 @@ TEST(cache_holder, counts_the_messages_about_each_region) {
 }
 
 TEST(cache_holder, sends_no_messages_to_its_own_node) {
-  Holder holder(kHome);
-  const Holder::Miss miss = holder.miss(OneLine::kAsked, 1, at(1));
+  CacheHolder holder(kHome);
+  const CacheHolder::Miss miss = holder.miss(OneLine::kAsked, 1, at(1));
   (void)holder.filled(miss.request, kHome, {.keep = true}, "a", at(1));
   holder.invalidate(kHome, {.number = 1, .group = kGroup, .lines = {kLine}});
   EXPECT_EQ(holder.stats(at(1)).at(0).messages, 0u);
@@ -221,7 +222,7 @@ TEST(cache_holder, sends_no_messages_to_its_own_node) {
 
 TEST(cache_holder, a_cache_line_expires_before_its_key_does) {
   OneLine line('I');
-  const Holder::Miss miss = line.holder.miss(OneLine::kAsked, 1, line.now);
+  const CacheHolder::Miss miss = line.holder.miss(OneLine::kAsked, 1, line.now);
   (void)line.holder.filled(miss.request, kHome,
                            {.keep = true, .session = kSession, .left = Duration::millis(100)}, "a",
                            line.now);
@@ -243,11 +244,11 @@ TEST(cache_holder, invalidating_a_group_drops_its_cache_lines_and_its_responses_
 
 TEST(cache_holder, distinguishes_two_queries_that_map_to_the_same_cache_line) {
   OneLine line('S');
-  Holder::Asked other = OneLine::kAsked;
+  CacheHolder::LineQuery other = OneLine::kAsked;
   other.query = "get j";
   EXPECT_EQ(line.holder.find(other, line.now), nullptr);
-  const Holder::Miss first = line.holder.miss(OneLine::kAsked, 10, line.now);
-  const Holder::Miss second = line.holder.miss(other, 11, line.now);
+  const CacheHolder::Miss first = line.holder.miss(OneLine::kAsked, 10, line.now);
+  const CacheHolder::Miss second = line.holder.miss(other, 11, line.now);
   EXPECT_TRUE(second.is_new);
   // An invalidation reaches only the newest request, so the older one's value must not be cached.
   line.invalidate();

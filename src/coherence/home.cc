@@ -26,7 +26,7 @@ void for_each_place(uint64_t places, const Visit& visit) {
 
 // ---- leadership ---------------------------------------------------------------------------------
 
-void Home::begin(GroupId id, Instant writes_from) {
+void CacheHome::begin(GroupId id, Instant writes_from) {
   if (id.value() >= groups_.size()) {
     groups_.resize(id.value() + 1);
   }
@@ -43,7 +43,7 @@ void Home::begin(GroupId id, Instant writes_from) {
   group->writes_from = MUTANT(cache_new_home_writes_at_once) ? Instant() : writes_from;
 }
 
-void Home::end(GroupId id, Instant now) {
+void CacheHome::end(GroupId id, Instant now) {
   Group* const group = group_at(id);
   if (group == nullptr || !group->leads) {
     return;
@@ -57,7 +57,7 @@ void Home::end(GroupId id, Instant now) {
 
 // ---- reads --------------------------------------------------------------------------------------
 
-std::optional<uint64_t> Home::keep(GroupId id, LineId line, NodeId reader, Instant now) {
+std::optional<uint64_t> CacheHome::keep(GroupId id, LineId line, NodeId reader, Instant now) {
   Group& group = *group_at(id);
   const bool is_changing = group.busy_wholly != 0 || group.busy.contains(line);
   const std::optional<size_t> place = place_of(reader);
@@ -81,14 +81,14 @@ std::optional<uint64_t> Home::keep(GroupId id, LineId line, NodeId reader, Insta
 
 // ---- writes -------------------------------------------------------------------------------------
 
-Home::Ticket Home::begin_write(GroupId id, TouchedLines touched, Instant now) {
+CacheHome::Ticket CacheHome::begin_write(GroupId id, TouchedLines touched, Instant now) {
   if (touched.none()) {
     return 0;
   }
   return open(id, {.touched = std::move(touched), .begun = now}, now);
 }
 
-Home::Ticket Home::open(GroupId id, Write write, Instant now) {
+CacheHome::Ticket CacheHome::open(GroupId id, Write write, Instant now) {
   Group& group = *group_at(id);
   write.ticket = next_number_++;
   if (write.touched.everything) {
@@ -125,7 +125,7 @@ Home::Ticket Home::open(GroupId id, Write write, Instant now) {
   return ticket;
 }
 
-bool Home::may_propose(GroupId id, Ticket ticket, Instant now) {
+bool CacheHome::may_propose(GroupId id, Ticket ticket, Instant now) {
   if (ticket == 0) {
     return true;
   }
@@ -138,13 +138,13 @@ bool Home::may_propose(GroupId id, Ticket ticket, Instant now) {
   return is_free && now >= group.writes_from;                                      // [11]
 }
 
-void Home::proposed(GroupId id, Ticket ticket, Index index) {
+void CacheHome::proposed(GroupId id, Ticket ticket, Index index) {
   if (ticket != 0) {
     find(*group_at(id), ticket).index = index;
   }
 }
 
-void Home::withdraw(GroupId id, Ticket ticket) {
+void CacheHome::withdraw(GroupId id, Ticket ticket) {
   if (ticket != 0) {
     Group& group = *group_at(id);
     Write& write = find(group, ticket);
@@ -153,7 +153,7 @@ void Home::withdraw(GroupId id, Ticket ticket) {
   }
 }
 
-void Home::applied(GroupId id, Index through) {
+void CacheHome::applied(GroupId id, Index through) {
   Group& group = *group_at(id);
   std::erase_if(group.writes, [&](const Write& write) {
     const bool is_applied = !write.index.none() && write.index <= through;
@@ -165,7 +165,7 @@ void Home::applied(GroupId id, Index through) {
 }
 
 // Called when a write was applied or withdrawn. Allows nodes to cache the affected keys again.
-void Home::close(Group& group, const Write& write) {
+void CacheHome::close(Group& group, const Write& write) {
   for (const LineId line : write.touched.lines) {
     const auto busy = group.busy.find(line);
     if (--busy->second == 0) {
@@ -182,7 +182,7 @@ void Home::close(Group& group, const Write& write) {
   }
 }
 
-Home::Write& Home::find(Group& group, Ticket ticket) {
+CacheHome::Write& CacheHome::find(Group& group, Ticket ticket) {
   const auto found = std::find_if(group.writes.begin(), group.writes.end(),
                                   [ticket](const Write& write) { return write.ticket == ticket; });
   ASSERT(found != group.writes.end(), "no pending write has this ticket");
@@ -194,13 +194,13 @@ Home::Write& Home::find(Group& group, Ticket ticket) {
 // A leader tracks which nodes cache which keys. To be able to forget that, it tells all nodes to
 // drop their cached keys of the group. This happens when this node stops leading the group, when
 // the group is idle, and when too many of its keys are tracked.
-void Home::drop_all(GroupId id, Instant now) {
+void CacheHome::drop_all(GroupId id, Instant now) {
   (void)open(id, {.touched = {.everything = true}, .begun = now, .is_drop = true}, now);
 }
 
 // Stops waiting for the acknowledgements of nodes whose lease has expired, since they can no longer
 // serve their cached responses.
-void Home::resolve_writes(GroupId id, Instant now) {
+void CacheHome::resolve_writes(GroupId id, Instant now) {
   Group& group = *group_at(id);
   for (Write& write : group.writes) {
     for_each_place(write.owed, [&](size_t place) {
@@ -215,7 +215,7 @@ void Home::resolve_writes(GroupId id, Instant now) {
 
 // Records that the write no longer has to wait for the node peers_[place], because that node has
 // stopped serving the affected values from its cache.
-void Home::settled(Group& group, Write& write, size_t place) {
+void CacheHome::settled(Group& group, Write& write, size_t place) {
   write.owed &= ~bit_of(place);
   if (write.touched.everything) {
     // The node has dropped all cached responses of the group, so no other pending write needs to
@@ -238,7 +238,7 @@ void Home::settled(Group& group, Write& write, size_t place) {
 // Starts a new lease session for a node that has not acknowledged an invalidation. The node learns
 // the new session number with its next lease, and then discards everything that it has cached from
 // this leader (rule 10 in docs/internals/cache.md).
-void Home::give_up(size_t place) {
+void CacheHome::give_up(size_t place) {
   Peer& peer = peers_[place];
   if (peer.is_in_use && !MUTANT(cache_sessions_survive_their_holder)) {
     ++peer.session;
@@ -247,7 +247,7 @@ void Home::give_up(size_t place) {
   }
 }
 
-void Home::end_drops(GroupId id) {
+void CacheHome::end_drops(GroupId id) {
   Group& group = *group_at(id);
   std::erase_if(group.writes, [&group](const Write& write) {
     const bool is_over = write.is_drop && write.owed == 0;
@@ -266,7 +266,7 @@ void Home::end_drops(GroupId id) {
 
 // ---- messages -----------------------------------------------------------------------------------
 
-std::optional<size_t> Home::place_of(NodeId node) {
+std::optional<size_t> CacheHome::place_of(NodeId node) {
   const auto found = std::find_if(peers_.begin(), peers_.end(),
                                   [node](const Peer& peer) { return peer.node == node; });
   if (found != peers_.end()) {
@@ -279,8 +279,8 @@ std::optional<size_t> Home::place_of(NodeId node) {
   return peers_.size() - 1;
 }
 
-std::optional<Grant> Home::renew(NodeId holder, const Renew& renew, Instant now,
-                                 Leadership& leadership) {
+std::optional<LeaseGrant> CacheHome::renew(NodeId holder, const LeaseRequest& renew, Instant now,
+                                           Leadership& leadership) {
   const std::optional<size_t> place = place_of(holder);
   if (!place.has_value()) {
     return std::nullopt;
@@ -298,12 +298,12 @@ std::optional<Grant> Home::renew(NodeId holder, const Renew& renew, Instant now,
   peer.lease_end = now + options_.lease;
   peer.is_in_use = true;
   note_waits(*place);
-  return Grant{renew.sent, peer.session, options_.lease};
+  return LeaseGrant{renew.sent, peer.session, options_.lease};
 }
 
 // Updates HomeStats::longest_wait after a lease was extended: a write that waits for this node may
 // now have to wait until the new lease expires.
-void Home::note_waits(size_t place) {
+void CacheHome::note_waits(size_t place) {
   for (const GroupId id : held_) {
     for (const Write& write : group_at(id)->writes) {
       if ((write.owed & bit_of(place)) != 0) {
@@ -313,7 +313,7 @@ void Home::note_waits(size_t place) {
   }
 }
 
-bool Home::may_renew(GroupId id, size_t place, Instant now, Leadership& leadership) {
+bool CacheHome::may_renew(GroupId id, size_t place, Instant now, Leadership& leadership) {
   resolve_writes(id, now);
   const Group* const group = group_at(id);
   if (group == nullptr || (group->anybody & bit_of(place)) == 0) {
@@ -339,12 +339,12 @@ bool Home::may_renew(GroupId id, size_t place, Instant now, Leadership& leadersh
   return may && (is_home || MUTANT(cache_deposed_homes_renew));  // [3]
 }
 
-bool Home::is_leased(NodeId holder, Instant now) {
+bool CacheHome::is_leased(NodeId holder, Instant now) {
   const std::optional<size_t> place = place_of(holder);
   return place.has_value() && peers_[*place].lease_end - now > options_.lease / 2;
 }
 
-void Home::acknowledged(NodeId holder, const Acknowledgement& acknowledgement) {
+void CacheHome::acknowledged(NodeId holder, const Acknowledgement& acknowledgement) {
   const std::optional<size_t> place = place_of(holder);
   Group* const group = group_at(acknowledgement.group);
   if (!place.has_value() || group == nullptr) {
@@ -363,7 +363,7 @@ void Home::acknowledged(NodeId holder, const Acknowledgement& acknowledgement) {
   end_drops(acknowledgement.group);
 }
 
-void Home::send(GroupId id, const Write& write, size_t place) {
+void CacheHome::send(GroupId id, const Write& write, size_t place) {
   Invalidation invalidation{write.ticket, id, write.touched.everything};
   if (!invalidation.everything) {
     const Group& group = *group_at(id);
@@ -378,9 +378,11 @@ void Home::send(GroupId id, const Write& write, size_t place) {
   sendings_.push_back({peers_[place].node, std::move(invalidation)});
 }
 
-std::vector<Home::Sending> Home::take_sendings() { return std::exchange(sendings_, {}); }
+std::vector<CacheHome::OutgoingInvalidation> CacheHome::take_sendings() {
+  return std::exchange(sendings_, {});
+}
 
-HomeStats Home::stats() const {
+HomeStats CacheHome::stats() const {
   HomeStats stats = stats_;
   for (const GroupId id : held_) {
     stats.lines += group_at(id)->holders.size();

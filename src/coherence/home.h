@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Home: the side of the cache protocol that runs on a group's leader. It records which nodes (the
-// "holders") have cached which responses (the "lines"). There is one Home per node, for all groups
-// that the node leads. The records are only in memory, and are lost with the process.
+// CacheHome: the side of the cache protocol that runs on a group's leader. It records which nodes
+// (the "holders") have cached which responses (the "lines"). There is one CacheHome per node, for
+// all groups that the node leads. The records are only in memory, and are lost with the process.
 //
 // A write is proposed only when no node can serve the old value any more:
 //
@@ -29,7 +29,7 @@
 
 namespace quorate::coherence {
 
-// Lets a Home check that this node still leads a group.
+// Lets a CacheHome check that this node still leads a group.
 
 class Leadership {
  public:
@@ -40,7 +40,7 @@ class Leadership {
   [[nodiscard]] virtual bool is_certain(GroupId group) = 0;
 };
 
-class Home {
+class CacheHome {
  public:
   struct Options {
     Duration lease = Duration::millis(150);
@@ -59,7 +59,7 @@ class Home {
     // current ones.
     uint64_t first_number = 1;
   };
-  struct Sending {
+  struct OutgoingInvalidation {
     NodeId to;
     Invalidation invalidation;
   };
@@ -67,7 +67,8 @@ class Home {
   // carry the same number. The ticket is zero if the write affects no cacheable data.
   using Ticket = uint64_t;
 
-  explicit Home(const Options& options) : options_(options), next_number_(options.first_number) {}
+  explicit CacheHome(const Options& options)
+      : options_(options), next_number_(options.first_number) {}
 
   // ---- leadership -----------------------------------------------------------------------------
   // Called when this node becomes the group's leader. No write may be proposed before
@@ -110,17 +111,17 @@ class Home {
   // ---- messages -------------------------------------------------------------------------------
   // Handles a lease renewal. Returns the grant, or nothing if the node gets no lease now. Also
   // resends the invalidations that the node has not acknowledged.
-  [[nodiscard]] std::optional<Grant> renew(NodeId holder, const Renew& renew, Instant now,
-                                           Leadership& leadership);
+  [[nodiscard]] std::optional<LeaseGrant> renew(NodeId holder, const LeaseRequest& renew,
+                                                Instant now, Leadership& leadership);
   // Returns true if the node `holder` has more than half of its cache lease left.
   [[nodiscard]] bool is_leased(NodeId holder, Instant now);
   void acknowledged(NodeId holder, const Acknowledgement& acknowledgement);
-  [[nodiscard]] std::vector<Sending> take_sendings();
+  [[nodiscard]] std::vector<OutgoingInvalidation> take_sendings();
 
   [[nodiscard]] HomeStats stats() const;
 
  private:
-  using Places = uint64_t;  // a set of nodes: bit i stands for peers_[i], whose "place" is i
+  using PeerMask = uint64_t;  // a set of nodes: bit i stands for peers_[i], whose "place" is i
   static constexpr size_t kPlacesMax = 64;
 
   struct Peer {
@@ -134,7 +135,7 @@ class Home {
   struct Write {
     Ticket ticket = 0;
     TouchedLines touched = {};
-    Places owed = 0;  // nodes that have not acknowledged the invalidation yet
+    PeerMask owed = 0;  // nodes that have not acknowledged the invalidation yet
     Instant begun = {};
     Index index = {};      // the write's log index; zero until it is proposed
     bool is_drop = false;  // not a real write: it only makes nodes drop their lines
@@ -143,11 +144,11 @@ class Home {
     bool leads = false;
     Instant writes_from;
     Instant kept_at;  // when a node was last allowed to cache a response of this group
-    std::unordered_map<LineId, Places, LineHash> holders;
+    std::unordered_map<LineId, PeerMask, LineHash> holders;
     std::unordered_map<LineId, uint32_t, LineHash>
         busy;                  // for each line, the number of unapplied writes
     uint32_t busy_wholly = 0;  // unapplied writes that may change every line
-    Places anybody = 0;        // nodes that may have cached any line of the group
+    PeerMask anybody = 0;      // nodes that may have cached any line of the group
     std::vector<Write> writes;
   };
 
@@ -178,7 +179,7 @@ class Home {
   // responses of that group.
   std::vector<std::unique_ptr<Group>> groups_;
   std::vector<GroupId> held_;  // groups whose responses some node may have cached
-  std::vector<Sending> sendings_;
+  std::vector<OutgoingInvalidation> sendings_;
   HomeStats stats_;
 };
 

@@ -73,7 +73,7 @@ Result<HomeRequest> decode_home_request(std::string_view bytes) {
     const uint64_t age = reader.left() > 0 ? reader.varint() : 0;
     request.once.age = Duration::micros(static_cast<int64_t>(std::min(age, kTtlMicrosMax)));
     request.condition = static_cast<HomeRequest::Condition>(condition);
-    request.room.eviction = static_cast<Eviction>(eviction);
+    request.room.eviction = static_cast<EvictionPolicy>(eviction);
     request.ttl = Duration::micros(static_cast<int64_t>(ttl % (kTtlMicrosMax + 1)));
     is_sane = is_sane && ttl <= kTtlMicrosMax && condition <= 2 && eviction <= 1;
   }
@@ -233,35 +233,36 @@ void HomeStore::was_given(GroupId group, const HomeRequest& request) {
 
 // ---- changes ------------------------------------------------------------------------------------
 
-HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request, Stamp now) const {
+HomeStore::WriteReadiness HomeStore::check(GroupId group, const HomeRequest& request,
+                                           Stamp now) const {
   const Item* const item = find(group, request);
   if (finished(group, request, now) != nullptr) {
-    return Readiness::kRefused;
+    return WriteReadiness::kRefused;
   }
   const bool is_claimed = item != nullptr && item->is_claimed(now);
   // A claim is a lock on a key, for which other claims normally wait. But a client that fetches a
   // missing value itself (kLoad) may hold its claim for a long time. So no request waits for such a
   // claim, and a write to the key breaks it.
   const bool is_loading = is_claimed && item->state == Known::kAbsent;
-  const auto busy = request.waits ? Readiness::kBusy : Readiness::kRefused;
+  const auto busy = request.waits ? WriteReadiness::kBusy : WriteReadiness::kRefused;
   switch (request.verb) {
     case Step::kGet:
-    case Step::kSweep: return Readiness::kReady;
+    case Step::kSweep: return WriteReadiness::kReady;
     case Step::kDrain: {
       const auto& unsaved = groups_.at(group).unsaved_by_region;
       const auto found = unsaved.find(request.region);
       const bool has_unsaved = found != unsaved.end() && found->second != 0;
       if (has_unsaved && request.waits) {
-        return Readiness::kBusy;
+        return WriteReadiness::kBusy;
       }
-      return Readiness::kReady;
+      return WriteReadiness::kReady;
     }
     case Step::kClaim:
     case Step::kLoad:
       if (is_loading || (item != nullptr && item->has_value(now))) {
-        return Readiness::kRefused;
+        return WriteReadiness::kRefused;
       }
-      return is_claimed ? busy : Readiness::kReady;
+      return is_claimed ? busy : WriteReadiness::kReady;
     case Step::kSeize: {
       const bool is_own = is_claimed && request.condition == HomeRequest::Condition::kNumber &&
                           request.number == item->claim;
@@ -269,40 +270,42 @@ HomeStore::Readiness HomeStore::check(GroupId group, const HomeRequest& request,
         return busy;
       }
       if (holds(request, item, now)) {
-        return Readiness::kReady;
+        return WriteReadiness::kReady;
       }
-      return Readiness::kRefused;
+      return WriteReadiness::kRefused;
     }
     case Step::kPut:
     case Step::kRemove:
     case Step::kRestore: break;
   }
   if (!holds(request, item, now)) {
-    return Readiness::kRefused;
+    return WriteReadiness::kRefused;
   }
   const Group& home = groups_.at(group);
   if (request.is_dirty() && home.is_handed_over && home.unsaved <= kLastUnsaved) {
-    return Readiness::kBusy;
+    return WriteReadiness::kBusy;
   }
   const auto room = rooms_.find(request.region);
   if (!request.is_dirty() || (item != nullptr && item->is_dirty) || room == rooms_.end()) {
-    return Readiness::kReady;
+    return WriteReadiness::kReady;
   }
   // This write would add a dirty key, which must later be saved to the backing store. Reject it
   // while the store refuses values. Removals are accepted, because they may free space there.
   if (room->second.refused != 0 && request.verb == Step::kPut) {
-    return Readiness::kUnsavable;
+    return WriteReadiness::kUnsavable;
   }
   const bool is_full = room->second.dirty_count >= request.room.entries_max ||
                        room->second.dirty_bytes >= request.room.bytes_max;
-  return is_full ? Readiness::kBusy : Readiness::kReady;
+  return is_full ? WriteReadiness::kBusy : WriteReadiness::kReady;
 }
 
 // Returns the error with which the request must be rejected, or success. The error is never
 // kUnavailable, because that code would make the forwarding node retry the request.
-Status HomeStore::refusal(GroupId group, const HomeRequest& request, Place place, Stamp now) const {
-  const Place wanted{request.epoch,
-                     request.verb == Step::kDrain ? Place::Stage::kClosing : Place::Stage::kOpen};
+Status HomeStore::refusal(GroupId group, const HomeRequest& request, RegionEpoch place,
+                          Stamp now) const {
+  const RegionEpoch wanted{request.epoch, request.verb == Step::kDrain
+                                              ? RegionEpoch::RegionStage::kClosing
+                                              : RegionEpoch::RegionStage::kOpen};
   if (place != wanted) {
     return Status(Code::kPreconditionFailed, std::string(row_of(Reason::kSettingsChanged).message),
                   Reason::kSettingsChanged);
@@ -315,7 +318,7 @@ Status HomeStore::refusal(GroupId group, const HomeRequest& request, Place place
                   "the leader cannot tell whether an earlier attempt of this write was applied",
                   Reason::kForgotten);
   }
-  if (request.is_dirty() && check(group, request, now) == Readiness::kUnsavable) {
+  if (request.is_dirty() && check(group, request, now) == WriteReadiness::kUnsavable) {
     return Status(Code::kPreconditionFailed,
                   "the region accepts no new values while it cannot save earlier ones to its "
                   "backing store: " +
@@ -342,16 +345,16 @@ HomeAnswer HomeStore::apply(GroupId group, const HomeRequest& request, Stamp now
   if (request.sweeps()) {
     return sweep(group, request, now);
   }
-  if (const Finished* const before = finished(group, request, now)) {
+  if (const FinishedWrite* const before = finished(group, request, now)) {
     return {.state = Known::kRepeated,
             .is_done = true,
             .number = before->number,
             .count = before->count};
   }
-  if (check(group, request, now) != Readiness::kReady) {
+  if (check(group, request, now) != WriteReadiness::kReady) {
     return answer_of(find(group, request), now);
   }
-  Room& room = room_of(request.region);
+  RegionUsage& room = room_of(request.region);
   room.clean.set_options(request.room);
   Item& item = item_of(group, request);
   const uint64_t removed = item.has_value(now) || item.is_put_aside ? 1 : 0;
@@ -376,8 +379,8 @@ HomeAnswer HomeStore::apply(GroupId group, const HomeRequest& request, Stamp now
   return answer;
 }
 
-const HomeStore::Finished* HomeStore::finished(GroupId id, const HomeRequest& request,
-                                               Stamp now) const {
+const HomeStore::FinishedWrite* HomeStore::finished(GroupId id, const HomeRequest& request,
+                                                    Stamp now) const {
   const auto& finished = groups_.at(id).finished;
   const auto found = request.once.key.none() ? finished.end() : finished.find(request.once);
   const bool is_known = found != finished.end() && now < found->second.at + kFinishedFor;
@@ -411,7 +414,7 @@ bool HomeStore::may_be_duplicate(GroupId id, const HomeRequest& request, Stamp n
   // wait (kBusy) is judged later, because its first attempt may finish during the wait.
   if ((request.condition == HomeRequest::Condition::kNumber &&
        holds(request, find(id, request), now)) ||
-      check(id, request, now) == Readiness::kBusy) {
+      check(id, request, now) == WriteReadiness::kBusy) {
     return false;
   }
   const Group& group = groups_.at(id);
@@ -435,7 +438,7 @@ void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswe
     group.remembers_after = std::max(group.remembers_after, oldest.mapped().at);
     group.finish_order.pop_front();
   }
-  const Finished write{answer.number, answer.count, now, is_in_doubt};
+  const FinishedWrite write{answer.number, answer.count, now, is_in_doubt};
   if (group.finished.insert_or_assign(request.once, write).second) {
     group.finish_order.push_back(request.once);
   }
@@ -486,7 +489,7 @@ void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, 
   if (request.is_dirty() && !item.is_dirty) {
     item.dirty_since = now;
     item.epoch = request.epoch;
-    Room& room = room_of(item.region_number);
+    RegionUsage& room = room_of(item.region_number);
     room.name = request.unsaved_of;
     room.epoch = std::max(room.epoch, request.epoch);
   }
@@ -541,7 +544,7 @@ HomeStore::Item& HomeStore::item_of(GroupId group, const HomeRequest& request) {
 // ---- accounting and eviction --------------------------------------------------------------------
 
 void HomeStore::enter_room(Item& item) {
-  Room& room = room_of(item.region_number);
+  RegionUsage& room = room_of(item.region_number);
   if (!item.is_dirty) {
     room.clean.added(item);
     if (item.is_shared) {
@@ -565,7 +568,7 @@ void HomeStore::enter_room(Item& item) {
 // Removes the item from its region's counts and from its eviction or dirty queue. Must be called
 // before the item's value or state changes, and before it is erased.
 void HomeStore::leave_room(Item& item) {
-  Room& room = room_of(item.region_number);
+  RegionUsage& room = room_of(item.region_number);
   if (!item.is_dirty) {
     room.clean.removing(item);
     if (item.is_shared) {
@@ -589,8 +592,8 @@ void HomeStore::leave_room(Item& item) {
 // Evicts values until the region is within its limits. Values that still have to be saved to the
 // backing store are never evicted. Other nodes need no invalidation, because their cached copies
 // are still up to date.
-void HomeStore::make_room(Room& room) {
-  while (Line* const victim = room.clean.victim()) {
+void HomeStore::make_room(RegionUsage& room) {
+  while (CacheLine* const victim = room.clean.victim()) {
     ++room.clean.counts.evictions;
     erase(static_cast<Item&>(*victim));
   }
@@ -606,7 +609,7 @@ void HomeStore::erase(Item& item) {
 
 // ---- write-back ---------------------------------------------------------------------------------
 
-HomeStore::Unsaved HomeStore::unsaved_of(Item& item) {
+HomeStore::DirtyValue HomeStore::unsaved_of(Item& item) {
   item.saving = groups_.at(item.group).next_number++;
   return {.group = item.group,
           .region = item.region_number,
@@ -620,8 +623,8 @@ HomeStore::Unsaved HomeStore::unsaved_of(Item& item) {
           .epoch = item.epoch};
 }
 
-std::vector<HomeStore::UnsavedRegion> HomeStore::unsaved_regions() const {
-  std::vector<UnsavedRegion> regions;
+std::vector<HomeStore::DirtyRegion> HomeStore::unsaved_regions() const {
+  std::vector<DirtyRegion> regions;
   for (const auto& [number, room] : rooms_) {
     if (room.dirty_count != 0) {
       regions.push_back({number, room.name, room.epoch});
@@ -630,8 +633,9 @@ std::vector<HomeStore::UnsavedRegion> HomeStore::unsaved_regions() const {
   return regions;
 }
 
-std::vector<HomeStore::Unsaved> HomeStore::take_unsaved(uint32_t region, Stamp before, size_t max) {
-  std::vector<Unsaved> writes;
+std::vector<HomeStore::DirtyValue> HomeStore::take_unsaved(uint32_t region, Stamp before,
+                                                           size_t max) {
+  std::vector<DirtyValue> writes;
   const auto room = rooms_.find(region);
   while (room != rooms_.end() && writes.size() < max && room->second.dirty.oldest() != nullptr) {
     Item& item = static_cast<Item&>(*room->second.dirty.oldest());
@@ -644,7 +648,7 @@ std::vector<HomeStore::Unsaved> HomeStore::take_unsaved(uint32_t region, Stamp b
   return writes;
 }
 
-void HomeStore::saved(const Unsaved& write, Saving outcome, std::string_view why) {
+void HomeStore::saved(const DirtyValue& write, WriteBackOutcome outcome, std::string_view why) {
   if (!groups_.contains(write.group)) {
     return;
   }
@@ -656,8 +660,8 @@ void HomeStore::saved(const Unsaved& write, Saving outcome, std::string_view why
   leave_room(*item);
   item->saving = 0;
   // The item stays dirty if it was written again during the save.
-  item->is_dirty = outcome != Saving::kSaved || item->number != write.number;
-  item->is_refused = outcome == Saving::kRefused;
+  item->is_dirty = outcome != WriteBackOutcome::kSaved || item->number != write.number;
+  item->is_refused = outcome == WriteBackOutcome::kRefused;
   if (item->is_refused) {
     room_of(write.region).refusal = why;
   }

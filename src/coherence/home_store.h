@@ -95,7 +95,7 @@ struct HomeRequest {
   // Identifies the write. If the leader has already applied it, the response is kRepeated, and
   // nothing changes.
   WriteId once = {};
-  uint64_t epoch = 0;  // id of the region settings that the sender used (see Place)
+  uint64_t epoch = 0;  // id of the region settings that the sender used (see RegionEpoch)
   bool operator==(const HomeRequest&) const = default;
 
   [[nodiscard]] bool changes() const { return verb != Verb::kGet; }
@@ -136,7 +136,7 @@ void encode(const HomeAnswer& answer, std::string& out);
 class HomeStore {
  public:
   // A write that has not reached the backing store yet.
-  struct Unsaved {
+  struct DirtyValue {
     GroupId group;
     uint32_t region = 0;
     std::string region_name = {};
@@ -149,7 +149,7 @@ class HomeStore {
     uint64_t epoch = 0;  // id of the region settings under which it was written
   };
   // The outcome of an attempt to write a value back to the backing store.
-  enum class Saving : uint8_t { kSaved, kFailed, kRefused };
+  enum class WriteBackOutcome : uint8_t { kSaved, kFailed, kRefused };
 
   // Called when this node becomes the group's leader. `first` is the first fencing number to assign
   // to writes and key locks (claims); it must exceed all numbers of earlier leaders.
@@ -169,12 +169,12 @@ class HomeStore {
 
   // The views in the result are valid until the next change. REQUIRES: serves(group).
   [[nodiscard]] HomeAnswer get(GroupId group, const HomeRequest& request, Stamp now);
-  enum class Readiness : uint8_t { kReady, kRefused, kBusy, kUnsavable };
+  enum class WriteReadiness : uint8_t { kReady, kRefused, kBusy, kUnsavable };
   // Says whether a write may be applied now (kReady), or why not:
   // - kRefused: it must not be applied at all, for example because it repeats a completed write.
   // - kBusy: it must wait until the key is unlocked, or until dirty values are saved.
   // - kUnsavable: the backing store currently rejects values.
-  [[nodiscard]] Readiness check(GroupId group, const HomeRequest& request, Stamp now) const;
+  [[nodiscard]] WriteReadiness check(GroupId group, const HomeRequest& request, Stamp now) const;
   // Applies the request if check() returns kReady. Otherwise returns the key's current state.
   [[nodiscard]] HomeAnswer apply(GroupId group, const HomeRequest& request, Stamp now);
   // Returns the error with which the request must be rejected, if any. The reasons are:
@@ -182,31 +182,31 @@ class HomeStore {
   // - The request's idempotency key was already used for a different call.
   // - The request is a retry, and the outcome of the first attempt is unknown.
   // - The backing store currently rejects values.
-  [[nodiscard]] Status refusal(GroupId group, const HomeRequest& request, Place place,
+  [[nodiscard]] Status refusal(GroupId group, const HomeRequest& request, RegionEpoch place,
                                Stamp now) const;
   // Records, for the statistics, that another node may cache the value from now on.
   void was_given(GroupId group, const HomeRequest& request);
 
-  struct UnsavedRegion {
+  struct DirtyRegion {
     uint32_t number = 0;
     std::string name = {};
     uint64_t epoch = 0;
-    bool operator==(const UnsavedRegion&) const = default;
+    bool operator==(const DirtyRegion&) const = default;
   };
-  [[nodiscard]] std::vector<UnsavedRegion> unsaved_regions() const;
+  [[nodiscard]] std::vector<DirtyRegion> unsaved_regions() const;
   // Removes and returns the writes that were still unsaved when this node lost the leadership of
   // their group. The caller can still save them, but only until the new leader accesses the backing
   // store with its larger fencing token.
-  [[nodiscard]] std::vector<Unsaved> take_orphans() { return std::exchange(orphans_, {}); }
+  [[nodiscard]] std::vector<DirtyValue> take_orphans() { return std::exchange(orphans_, {}); }
   [[nodiscard]] bool has_unsaved() const { return dirty_ != 0 || !orphans_.empty(); }
   // Returns up to `max` of the region's unsaved writes that are older than `before`, oldest first.
   // A returned write is not returned again while it is being saved; the caller must report the
   // outcome with saved().
-  [[nodiscard]] std::vector<Unsaved> take_unsaved(uint32_t region, Stamp before, size_t max);
+  [[nodiscard]] std::vector<DirtyValue> take_unsaved(uint32_t region, Stamp before, size_t max);
   // Reports the outcome of a save. If the save failed, take_unsaved() returns the write again. For
   // kRefused, `why` is the backing store's error message. While the store refuses a write, the
   // region accepts new values only for keys that are already dirty.
-  void saved(const Unsaved& write, Saving outcome, std::string_view why = {});
+  void saved(const DirtyValue& write, WriteBackOutcome outcome, std::string_view why = {});
   // Counts a write from take_orphans() that could not be saved.
   void lost() { ++lost_; }
   [[nodiscard]] uint64_t unsaved() const { return dirty_ + orphans_.size(); }
@@ -216,7 +216,7 @@ class HomeStore {
   void add_stats(std::map<uint32_t, RegionStats>& stats) const;
 
  private:
-  struct Item final : Line {
+  struct Item final : CacheLine {
     GroupId group = {};
     uint32_t region_number = 0;
     HomeAnswer::State state = HomeAnswer::State::kUnknown;  // never kClaimed
@@ -230,7 +230,7 @@ class HomeStore {
     bool is_dirty = false;
     bool is_refused = false;  // the backing store rejected the last save
     uint64_t epoch = 0;       // id of the region settings when the item became dirty
-    uint64_t saving = 0;      // Unsaved::attempt of the running save, or zero
+    uint64_t saving = 0;      // DirtyValue::attempt of the running save, or zero
     bool is_shared = false;   // another node may have cached the value
     Stamp dirty_since = Stamp();
 
@@ -241,7 +241,7 @@ class HomeStore {
     }
   };
   using Keys = std::map<std::string_view, std::unique_ptr<Item>>;  // the keys point into the items
-  struct Finished {
+  struct FinishedWrite {
     uint64_t number = 0;
     uint64_t count = 0;
     Stamp at = {};
@@ -255,10 +255,10 @@ class HomeStore {
     bool is_handed_over = false;
     std::map<uint32_t, Keys> regions = {};
     std::map<uint32_t, uint64_t> unsaved_by_region = {};
-    std::map<WriteId, Finished> finished = {};
+    std::map<WriteId, FinishedWrite> finished = {};
     std::deque<WriteId> finish_order = {};
   };
-  struct Room {
+  struct RegionUsage {
     Region clean;
     LineQueue dirty;  // dirty items that are not being saved, oldest first
     uint64_t dirty_count = 0;
@@ -272,29 +272,29 @@ class HomeStore {
 
   [[nodiscard]] const Item* find(GroupId group, const HomeRequest& request) const;
   [[nodiscard]] Item& item_of(GroupId group, const HomeRequest& request);
-  [[nodiscard]] Room& room_of(uint32_t region) { return rooms_[region]; }
+  [[nodiscard]] RegionUsage& room_of(uint32_t region) { return rooms_[region]; }
   [[nodiscard]] static bool holds(const HomeRequest& request, const Item* item, Stamp now);
   [[nodiscard]] static HomeAnswer answer_of(const Item* item, Stamp now);
   // Returns the stored result if the request is a retry of a completed write, and otherwise null.
-  [[nodiscard]] const Finished* finished(GroupId group, const HomeRequest& request,
-                                         Stamp now) const;
+  [[nodiscard]] const FinishedWrite* finished(GroupId group, const HomeRequest& request,
+                                              Stamp now) const;
   [[nodiscard]] bool reuses_key(GroupId group, const WriteId& write, Stamp now) const;
   [[nodiscard]] bool may_be_duplicate(GroupId group, const HomeRequest& request, Stamp now) const;
   void remember(GroupId group, const HomeRequest& request, const HomeAnswer& answer, Stamp now);
   HomeAnswer sweep(GroupId group, const HomeRequest& request, Stamp now);
   void change(Item& item, const HomeRequest& request, uint64_t number, Stamp now);
-  [[nodiscard]] Unsaved unsaved_of(Item& item);
+  [[nodiscard]] DirtyValue unsaved_of(Item& item);
   void leave_room(Item& item);
   void enter_room(Item& item);
   void erase(Item& item);
-  void make_room(Room& room);
+  void make_room(RegionUsage& room);
 
   std::map<GroupId, Group> groups_;
-  std::map<uint32_t, Room> rooms_;
+  std::map<uint32_t, RegionUsage> rooms_;
   uint64_t dirty_ = 0;        // dirty items in all regions
   uint64_t lost_ = 0;         // number of lost writes
   uint64_t handed_over_ = 0;  // number of groups that are preparing a leadership transfer
-  std::vector<Unsaved> orphans_;
+  std::vector<DirtyValue> orphans_;
 };
 
 }  // namespace quorate::coherence

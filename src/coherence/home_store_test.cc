@@ -28,11 +28,13 @@ class HomeStoreTest : public ::testing::Test {
       const HomeAnswer found = store.get(kHomeGroup, request, now);
       return std::string(kStates[static_cast<size_t>(found.state)]) + std::string(found.value);
     }
-    const HomeStore::Readiness readiness = store.check(kHomeGroup, request, now);
+    const HomeStore::WriteReadiness readiness = store.check(kHomeGroup, request, now);
     const HomeAnswer answer = store.apply(kHomeGroup, request, now);
-    EXPECT_EQ(answer.is_done, readiness == HomeStore::Readiness::kReady);
+    EXPECT_EQ(answer.is_done, readiness == HomeStore::WriteReadiness::kReady);
     number = answer.is_done ? answer.number : number;
-    return readiness == HomeStore::Readiness::kBusy ? "busy" : answer.is_done ? "done" : "refused";
+    return readiness == HomeStore::WriteReadiness::kBusy ? "busy"
+           : answer.is_done                              ? "done"
+                                                         : "refused";
   }
   std::string get(std::string_view key = "k") { return say({.verb = Verb::kGet, .key = key}); }
   RegionStats stats() {
@@ -138,14 +140,14 @@ TEST_F(HomeStoreTest, dirty_values_stay_until_they_are_saved) {
   EXPECT_EQ(stats().modified, 2u);
 
   EXPECT_TRUE(store.take_unsaved(7, now + Duration::millis(-1), 10).empty()) << "too young";
-  const std::vector<HomeStore::Unsaved> writes = store.take_unsaved(7, now, 10);
+  const std::vector<HomeStore::DirtyValue> writes = store.take_unsaved(7, now, 10);
   ASSERT_EQ(writes.size(), 2u);
   EXPECT_TRUE(store.take_unsaved(7, now, 10).empty()) << "each is given out once";
   EXPECT_EQ(writes[0].value, "1");
   EXPECT_TRUE(writes[1].is_removal);
   EXPECT_EQ(say({.verb = Verb::kPut, .key = "a", .value = "2", .unsaved_of = "r"}), "done");
-  store.saved(writes[0], HomeStore::Saving::kSaved);
-  store.saved(writes[1], HomeStore::Saving::kSaved);
+  store.saved(writes[0], HomeStore::WriteBackOutcome::kSaved);
+  store.saved(writes[1], HomeStore::WriteBackOutcome::kSaved);
   EXPECT_EQ(stats().modified, 1u) << "a was written again meanwhile";
   EXPECT_EQ(get("b"), "unknown");
   ASSERT_EQ(store.take_unsaved(7, now, 10).size(), 1u);
@@ -153,13 +155,13 @@ TEST_F(HomeStoreTest, dirty_values_stay_until_they_are_saved) {
 
 TEST_F(HomeStoreTest, a_dirty_value_is_flushed_again_after_a_failed_save) {
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "1", .unsaved_of = "r"}), "done");
-  const std::vector<HomeStore::Unsaved> writes = store.take_unsaved(7, now, 10);
+  const std::vector<HomeStore::DirtyValue> writes = store.take_unsaved(7, now, 10);
   ASSERT_EQ(writes.size(), 1u);
-  store.saved(writes[0], HomeStore::Saving::kFailed);
-  const std::vector<HomeStore::Unsaved> again = store.take_unsaved(7, now, 10);
+  store.saved(writes[0], HomeStore::WriteBackOutcome::kFailed);
+  const std::vector<HomeStore::DirtyValue> again = store.take_unsaved(7, now, 10);
   ASSERT_EQ(again.size(), 1u);
   EXPECT_GT(again[0].attempt, writes[0].attempt);
-  store.saved(writes[0], HomeStore::Saving::kSaved);
+  store.saved(writes[0], HomeStore::WriteBackOutcome::kSaved);
   EXPECT_EQ(stats().modified, 1u) << "the answer to an attempt that is over";
 }
 
@@ -170,9 +172,9 @@ TEST_F(HomeStoreTest, a_leadership_transfer_flushes_the_group_and_blocks_further
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "2", .unsaved_of = "r"}), "busy");
   EXPECT_EQ(say({.verb = Verb::kPut, .key = "other", .value = "2"}), "done") << "saved already";
   const Stamp past = now + Duration::seconds(-1);
-  const std::vector<HomeStore::Unsaved> writes = store.take_unsaved(7, past, 10);
+  const std::vector<HomeStore::DirtyValue> writes = store.take_unsaved(7, past, 10);
   ASSERT_EQ(writes.size(), 1u);
-  store.saved(writes[0], HomeStore::Saving::kSaved);
+  store.saved(writes[0], HomeStore::WriteBackOutcome::kSaved);
   EXPECT_EQ(store.unsaved(kHomeGroup), 0u);
   store.hand_over(kHomeGroup, false);
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "2", .unsaved_of = "r"}), "done");
@@ -188,7 +190,7 @@ TEST_F(HomeStoreTest, a_retry_is_refused_if_the_backing_store_may_have_its_first
                 .once = {.key = state::CommandKey::of("first")}};
   EXPECT_EQ(say(write), "done");
   write.once.age = Duration::seconds(7);
-  const Place place{0, Place::Stage::kOpen};
+  const RegionEpoch place{0, RegionEpoch::RegionStage::kOpen};
   EXPECT_TRUE(store.refusal(kHomeGroup, write, place, now).ok());
   EXPECT_EQ(say(write), "busy");
   now = now + Duration::seconds(6);  // the writer's node has died, and its claim expires
@@ -205,7 +207,7 @@ TEST_F(HomeStoreTest, a_new_leader_starts_with_an_empty_store) {
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "2", .unsaved_of = "r"}), "done");
   EXPECT_GT(number, before);
   store.end(kHomeGroup);
-  const std::vector<HomeStore::Unsaved> orphans = store.take_orphans();
+  const std::vector<HomeStore::DirtyValue> orphans = store.take_orphans();
   ASSERT_EQ(orphans.size(), 1u);
   EXPECT_EQ(orphans[0].region_name + "/" + orphans[0].key + "=" + orphans[0].value, "r/k=2");
 }
@@ -223,7 +225,7 @@ TEST_F(HomeStoreTest, a_sweep_removes_the_keys_with_a_prefix) {
 TEST_F(HomeStoreTest, counters_stay_correct_under_random_changes) {
   Prng prng(testing::seed(5));
   room.entries_max = 20;
-  std::vector<HomeStore::Unsaved> saving;
+  std::vector<HomeStore::DirtyValue> saving;
   for (int step = 0; step < 50'000; ++step) {
     const std::string key = std::to_string(prng.below(40));
     Request request{.verb = static_cast<Verb>(prng.below(8)),
@@ -238,13 +240,13 @@ TEST_F(HomeStoreTest, counters_stay_correct_under_random_changes) {
     (void)say(request);
     store.was_given(kHomeGroup, {.region = 7, .key = key});
     if (prng.bernoulli(1, 10)) {
-      for (HomeStore::Unsaved& write : store.take_unsaved(7, now, 3)) {
+      for (HomeStore::DirtyValue& write : store.take_unsaved(7, now, 3)) {
         saving.push_back(std::move(write));
       }
     }
     if (!saving.empty() && prng.bernoulli(1, 4)) {
-      store.saved(saving.back(),
-                  prng.bernoulli(3, 4) ? HomeStore::Saving::kSaved : HomeStore::Saving::kFailed);
+      store.saved(saving.back(), prng.bernoulli(3, 4) ? HomeStore::WriteBackOutcome::kSaved
+                                                      : HomeStore::WriteBackOutcome::kFailed);
       saving.pop_back();
     }
     now = now + Duration::millis(1);
@@ -271,7 +273,7 @@ TEST(HomeRequestBytes, every_message_round_trips) {
        .number = ~uint64_t{0},
        .waits = true,
        .unsaved_of = "r",
-       .room = {5, 6, Eviction::kLru}},
+       .room = {5, 6, EvictionPolicy::kLru}},
   };
   for (const Request& request : requests) {
     std::string bytes;

@@ -34,21 +34,21 @@ class HomeTest : public ::testing::Test, protected Leadership {
   }
   // Renews the node's lease. Returns its session, or 0 if no lease is granted.
   uint64_t renew(NodeId node) {
-    const std::optional<Grant> grant = home.renew(node, {now}, now, *this);
+    const std::optional<LeaseGrant> grant = home.renew(node, {now}, now, *this);
     return grant.has_value() ? grant->session : 0;
   }
-  Home::Ticket write(GroupId group = kLed) {
+  CacheHome::Ticket write(GroupId group = kLed) {
     return home.begin_write(group, {.lines = {kHeld}}, now);
   }
-  bool may_propose(Home::Ticket ticket) { return home.may_propose(kLed, ticket, now); }
-  void apply(Home::Ticket ticket) {
+  bool may_propose(CacheHome::Ticket ticket) { return home.may_propose(kLed, ticket, now); }
+  void apply(CacheHome::Ticket ticket) {
     home.proposed(kLed, ticket, Index(++index_));
     home.applied(kLed, Index(index_));
   }
   // Returns the nodes that invalidations were sent to.
   std::vector<NodeId> told() {
     std::vector<NodeId> nodes;
-    for (const Home::Sending& sending : home.take_sendings()) {
+    for (const CacheHome::OutgoingInvalidation& sending : home.take_sendings()) {
       nodes.push_back(sending.to);
     }
     std::sort(nodes.begin(), nodes.end());
@@ -56,7 +56,7 @@ class HomeTest : public ::testing::Test, protected Leadership {
   }
   using Nodes = std::vector<NodeId>;
 
-  Home home{{.lease = kGranted, .first_number = 100}};
+  CacheHome home{{.lease = kGranted, .first_number = 100}};
   Instant now = Instant() + Duration::seconds(1);
   GroupId uncertain;
 
@@ -72,7 +72,7 @@ TEST_F(HomeTest, a_write_to_an_uncached_key_is_proposed_immediately) {
 TEST_F(HomeTest, a_write_waits_for_each_node_that_caches_its_key) {
   ASSERT_TRUE(read(kFirst));
   ASSERT_TRUE(read(kSecond));
-  const Home::Ticket ticket = write();
+  const CacheHome::Ticket ticket = write();
   EXPECT_EQ(told(), (Nodes{kFirst, kSecond}));
   home.acknowledged(kFirst, {ticket, kLed});
   EXPECT_FALSE(may_propose(ticket));
@@ -83,7 +83,7 @@ TEST_F(HomeTest, a_write_waits_for_each_node_that_caches_its_key) {
 }
 
 TEST_F(HomeTest, a_key_is_not_cacheable_until_its_pending_write_is_applied) {
-  const Home::Ticket ticket = write();
+  const CacheHome::Ticket ticket = write();
   EXPECT_FALSE(read(kFirst));
   home.proposed(kLed, ticket, Index(7));
   EXPECT_FALSE(read(kFirst));
@@ -96,11 +96,11 @@ TEST_F(HomeTest, a_key_is_not_cacheable_until_its_pending_write_is_applied) {
 
 TEST_F(HomeTest, an_acknowledgement_counts_for_its_own_invalidation) {
   ASSERT_TRUE(read(kFirst));
-  const Home::Ticket first = write();
+  const CacheHome::Ticket first = write();
   home.acknowledged(kFirst, {first, kLed});
   apply(first);
   ASSERT_TRUE(read(kFirst));
-  const Home::Ticket second = write();
+  const CacheHome::Ticket second = write();
   home.acknowledged(kFirst, {first, kLed});
   EXPECT_FALSE(may_propose(second));
   home.acknowledged(kFirst, {second, kLed});
@@ -110,7 +110,7 @@ TEST_F(HomeTest, an_acknowledgement_counts_for_its_own_invalidation) {
 TEST_F(HomeTest, a_write_waits_for_an_unresponsive_holder_until_its_lease_expires) {
   ASSERT_TRUE(read(kFirst));
   const uint64_t session = renew(kFirst);
-  const Home::Ticket ticket = write();
+  const CacheHome::Ticket ticket = write();
   now = now + kGranted - Duration::micros(1);
   EXPECT_FALSE(may_propose(ticket));
   now = now + Duration::micros(1);
@@ -127,7 +127,7 @@ TEST_F(HomeTest, cache_lines_survive_an_expired_lease_if_nothing_was_written) {
 
 TEST_F(HomeTest, an_overdue_invalidation_is_resent_and_blocks_lease_renewal) {
   ASSERT_TRUE(read(kFirst));
-  const Home::Ticket ticket = write();
+  const CacheHome::Ticket ticket = write();
   EXPECT_EQ(told(), Nodes{kFirst});
   now = now + Duration::millis(20);
   EXPECT_NE(renew(kFirst), 0u);
@@ -141,7 +141,7 @@ TEST_F(HomeTest, an_overdue_invalidation_is_resent_and_blocks_lease_renewal) {
 TEST_F(HomeTest, a_deposed_leader_renews_no_lease_until_the_holder_has_dropped_the_group) {
   ASSERT_TRUE(read(kFirst));
   home.end(kLed, now);
-  const std::vector<Home::Sending> sent = home.take_sendings();
+  const std::vector<CacheHome::OutgoingInvalidation> sent = home.take_sendings();
   ASSERT_EQ(sent.size(), 1u);
   EXPECT_TRUE(sent.front().invalidation.everything);
   EXPECT_EQ(renew(kFirst), 0u);
@@ -168,7 +168,7 @@ TEST_F(HomeTest, an_unconfirmed_leader_renews_no_lease_of_nodes_that_cache_its_k
 
 TEST_F(HomeTest, a_new_leader_waits_for_the_cache_leases_of_earlier_leaders) {
   home.begin(kLed, now + kGranted);
-  const Home::Ticket ticket = write();
+  const CacheHome::Ticket ticket = write();
   EXPECT_FALSE(may_propose(ticket));
   now = now + kGranted;
   EXPECT_TRUE(may_propose(ticket));
@@ -186,7 +186,7 @@ TEST_F(HomeTest, a_write_that_may_change_everything_waits_for_all_holders_of_the
   ASSERT_TRUE(read(kFirst));
   ASSERT_TRUE(home.keep(kLed, LineId(6), kSecond, now).has_value());
   ASSERT_NE(renew(kSecond), 0u);
-  const Home::Ticket ticket = home.begin_write(kLed, {.everything = true}, now);
+  const CacheHome::Ticket ticket = home.begin_write(kLed, {.everything = true}, now);
   EXPECT_EQ(told(), (Nodes{kFirst, kSecond}));
   EXPECT_FALSE(home.keep(kLed, LineId(7), kFirst, now).has_value());
   home.acknowledged(kFirst, {ticket, kLed});
@@ -201,8 +201,8 @@ TEST_F(HomeTest, a_write_that_may_change_everything_waits_for_all_holders_of_the
 // invalidations for a group of which the holder caches nothing.
 TEST_F(HomeTest, a_holder_that_dropped_the_group_need_not_acknowledge_earlier_writes) {
   ASSERT_TRUE(read(kFirst));
-  const Home::Ticket ticket = write();
-  const Home::Ticket wide = home.begin_write(kLed, {.everything = true}, now);
+  const CacheHome::Ticket ticket = write();
+  const CacheHome::Ticket wide = home.begin_write(kLed, {.everything = true}, now);
   home.acknowledged(kFirst, {wide, kLed});
   EXPECT_TRUE(may_propose(wide));
   EXPECT_TRUE(may_propose(ticket));
@@ -212,7 +212,7 @@ TEST_F(HomeTest, a_holder_that_dropped_the_group_need_not_acknowledge_earlier_wr
 
 TEST_F(HomeTest, no_write_waits_for_longer_than_a_lease_and_a_heartbeat) {
   ASSERT_TRUE(read(kFirst));
-  const Home::Ticket ticket = write();
+  const CacheHome::Ticket ticket = write();
   for (int beat = 0; beat < 100 && !may_propose(ticket); ++beat) {
     now = now + Duration::millis(7);
     (void)renew(kFirst);  // its heartbeats arrive, but its acknowledgements are lost
@@ -229,13 +229,13 @@ TEST_F(HomeTest, a_withdrawn_write_does_not_prevent_caching) {
 }
 
 TEST_F(HomeTest, a_group_with_too_many_cache_lines_is_invalidated_as_a_whole) {
-  Home small({.lease = kGranted, .lines_max = 2});
+  CacheHome small({.lease = kGranted, .lines_max = 2});
   small.begin(kLed, Instant());
   ASSERT_TRUE(small.renew(kFirst, {now}, now, *this).has_value());
   EXPECT_TRUE(small.keep(kLed, LineId(1), kFirst, now).has_value());
   EXPECT_TRUE(small.keep(kLed, LineId(2), kFirst, now).has_value());
   EXPECT_FALSE(small.keep(kLed, LineId(3), kFirst, now).has_value());
-  const std::vector<Home::Sending> sent = small.take_sendings();
+  const std::vector<CacheHome::OutgoingInvalidation> sent = small.take_sendings();
   ASSERT_EQ(sent.size(), 1u);
   small.acknowledged(kFirst, {sent.front().invalidation.number, kLed});
   EXPECT_TRUE(small.keep(kLed, LineId(3), kFirst, now).has_value());

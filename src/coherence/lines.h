@@ -15,7 +15,7 @@ namespace quorate::coherence {
 
 // Identifies a cache line (a cached query response). The id is a hash of the key or other name that
 // the query reads. A hash collision is harmless: it only causes extra invalidations.
-using LineId = Strong<struct LineTag, uint64_t>;
+using LineId = StrongInteger<struct LineTag, uint64_t>;
 
 // The hash function for maps that are keyed by LineId. It uses a secret, so that clients cannot
 // choose keys that all fall into one bucket (hash flooding).
@@ -33,41 +33,41 @@ struct TouchedLines {
 };
 
 // Describes a response that may be cached.
-struct Keepable {
+struct Cacheable {
   static constexpr Duration kForever = Duration::nanos(INT64_MAX);
 
   LineId line;
   Duration left = kForever;  // the remaining TTL of the data
 };
 
-// Exclusion: a lock that protects a node's cache. It is needed when the node is embedded in an
+// CacheMutex: a lock that protects a node's cache. It is needed when the node is embedded in an
 // application whose own threads read the cache. A standalone node has one thread and needs no lock.
 
-class Exclusion {
+class CacheMutex {
  public:
-  virtual ~Exclusion() = default;
+  virtual ~CacheMutex() = default;
   virtual void begin() = 0;
   virtual void end() = 0;
 };
 
-// A scoped guard that holds the cache's lock (an Exclusion). Does nothing if `exclusion` is null.
-class Exclusive {
+// A scoped guard that holds the cache's lock (a CacheMutex). Does nothing if `exclusion` is null.
+class CacheLockGuard {
  public:
-  explicit Exclusive(Exclusion* exclusion) : exclusion_(exclusion) {
+  explicit CacheLockGuard(CacheMutex* exclusion) : exclusion_(exclusion) {
     if (exclusion_ != nullptr) {
       exclusion_->begin();
     }
   }
-  ~Exclusive() {
+  ~CacheLockGuard() {
     if (exclusion_ != nullptr) {
       exclusion_->end();
     }
   }
-  Exclusive(const Exclusive&) = delete;
-  Exclusive& operator=(const Exclusive&) = delete;
+  CacheLockGuard(const CacheLockGuard&) = delete;
+  CacheLockGuard& operator=(const CacheLockGuard&) = delete;
 
  private:
-  Exclusion* const exclusion_;
+  CacheMutex* const exclusion_;
 };
 
 }  // namespace quorate::coherence

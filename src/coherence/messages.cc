@@ -10,11 +10,11 @@ namespace {
 
 constexpr uint8_t kVersion = 1;
 
-void write(Writer& writer, const Renew& renew) {
+void write(Writer& writer, const LeaseRequest& renew) {
   writer.u64(static_cast<uint64_t>(renew.sent.nanos()));
 }
 
-void write(Writer& writer, const Grant& grant) {
+void write(Writer& writer, const LeaseGrant& grant) {
   writer.u64(static_cast<uint64_t>(grant.sent.nanos()));
   writer.u64(grant.session);
   writer.varint(static_cast<uint64_t>(grant.lease.micros()));
@@ -41,16 +41,16 @@ Instant read_instant(Reader& reader) {
 
 Duration read_duration(Reader& reader) {
   const uint64_t micros = reader.varint();
-  if (micros > static_cast<uint64_t>(Keepable::kForever.micros())) {
+  if (micros > static_cast<uint64_t>(Cacheable::kForever.micros())) {
     reader.fail();
     return {};
   }
   return Duration::micros(static_cast<int64_t>(micros));
 }
 
-void read(Reader& reader, Renew& renew) { renew.sent = read_instant(reader); }
+void read(Reader& reader, LeaseRequest& renew) { renew.sent = read_instant(reader); }
 
-void read(Reader& reader, Grant& grant) {
+void read(Reader& reader, LeaseGrant& grant) {
   grant.sent = read_instant(reader);
   grant.session = reader.u64();
   grant.lease = read_duration(reader);
@@ -96,15 +96,15 @@ Result<Message> decode_message(std::string_view bytes) {
     return Status(Code::kCorrupted, "a cache message has an unsupported version");
   }
   switch (reader.u8()) {
-    case 0: return read_whole<Renew>(reader);
-    case 1: return read_whole<Grant>(reader);
+    case 0: return read_whole<LeaseRequest>(reader);
+    case 1: return read_whole<LeaseGrant>(reader);
     case 2: return read_whole<Invalidation>(reader);
     case 3: return read_whole<Acknowledgement>(reader);
     default: return Status(Code::kCorrupted, "a cache message has an unknown kind");
   }
 }
 
-void encode(const Fill& fill, std::string& out) {
+void encode(const FillHeader& fill, std::string& out) {
   Writer writer(out);
   writer.boolean(fill.keep);
   if (fill.keep) {
@@ -114,9 +114,9 @@ void encode(const Fill& fill, std::string& out) {
   }
 }
 
-Result<Fill> take_fill(std::string_view& bytes) {
+Result<FillHeader> take_fill(std::string_view& bytes) {
   Reader reader(bytes);
-  Fill fill;
+  FillHeader fill;
   fill.keep = reader.boolean();
   if (fill.keep) {
     fill.session = reader.u64();

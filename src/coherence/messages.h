@@ -4,8 +4,8 @@
 // home). The format is in docs/formats/cache.md.
 //
 //   holder                          home
-//     |------ Renew(sent) ----------->|      with the heartbeats between nodes
-//     |<----- Grant(sent, session) ---|
+//     |------ LeaseRequest(sent) ----------->|      with the heartbeats between nodes
+//     |<----- LeaseGrant(sent, session) ---|
 //     |<----- Invalidation #n --------|      before a write, and again with each renewal
 //     |------ Acknowledgement #n ---->|
 #pragma once
@@ -23,21 +23,21 @@
 
 namespace quorate::coherence {
 
-// Asks for a new lease. `sent` is the time on the sender's monotonic clock. The Grant echoes it and
-// the lease counts from that time, so a delayed Grant cannot lengthen the lease.
-struct Renew {
+// Asks for a new lease. `sent` is the time on the sender's monotonic clock. The LeaseGrant echoes
+// it and the lease counts from that time, so a delayed LeaseGrant cannot lengthen the lease.
+struct LeaseRequest {
   Instant sent;
-  bool operator==(const Renew&) const = default;
+  bool operator==(const LeaseRequest&) const = default;
 };
 
 // A lease, during which the receiver may serve reads from its cache. It expires at `sent` +
-// `lease`, where `sent` is copied from the receiver's Renew. Responses that were cached under
-// another `session` number are invalid.
-struct Grant {
+// `lease`, where `sent` is copied from the receiver's LeaseRequest. Responses that were cached
+// under another `session` number are invalid.
+struct LeaseGrant {
   Instant sent;
   uint64_t session = 0;
   Duration lease;
-  bool operator==(const Grant&) const = default;
+  bool operator==(const LeaseGrant&) const = default;
 };
 
 // Tells a node to drop cached responses. The node replies with an Acknowledgement that has the same
@@ -56,23 +56,24 @@ struct Acknowledgement {
   bool operator==(const Acknowledgement&) const = default;
 };
 
-using Message = std::variant<Renew, Grant, Invalidation, Acknowledgement>;
+using Message = std::variant<LeaseRequest, LeaseGrant, Invalidation, Acknowledgement>;
 
 void encode(const Message& message, std::string& out);
 [[nodiscard]] Result<Message> decode_message(std::string_view bytes);
 
 // The header that a group's leader puts in front of its response to a cacheable read. It says
 // whether, and for how long, the response may be cached.
-struct Fill {
+struct FillHeader {
   bool keep = false;  // if false, do not cache, and ignore the other fields
   uint64_t session = 0;
-  Duration left = Keepable::kForever;
+  Duration left = Cacheable::kForever;
   Duration lease = {};  // a new lease, from when the request was sent; zero if none
-  bool operator==(const Fill&) const = default;
+  bool operator==(const FillHeader&) const = default;
 };
 
-void encode(const Fill& fill, std::string& out);
-// Decodes the Fill header at the front of `bytes`, and advances `bytes` to the response after it.
-[[nodiscard]] Result<Fill> take_fill(std::string_view& bytes);
+void encode(const FillHeader& fill, std::string& out);
+// Decodes the FillHeader header at the front of `bytes`, and advances `bytes` to the response after
+// it.
+[[nodiscard]] Result<FillHeader> take_fill(std::string_view& bytes);
 
 }  // namespace quorate::coherence

@@ -11,8 +11,8 @@ namespace quorate::coherence {
 namespace {
 
 const Message kMessages[] = {
-    Renew{Instant::from_nanos(12'345)},
-    Grant{Instant::from_nanos(12'345), 77, Duration::millis(150)},
+    LeaseRequest{Instant::from_nanos(12'345)},
+    LeaseGrant{Instant::from_nanos(12'345), 77, Duration::millis(150)},
     Invalidation{9, GroupId(300), false, {LineId(1), LineId(~uint64_t{0})}},
     Invalidation{10, GroupId(1), true, {}},
     Acknowledgement{9, GroupId(300)},
@@ -35,15 +35,15 @@ TEST(cache_messages, every_message_round_trips) {
 }
 
 TEST(cache_messages, the_cache_fill_header_precedes_the_response) {
-  const Fill fills[] = {{},
-                        {true, 5, Duration::millis(20), Duration::millis(150)},
-                        {true, 5, Duration::seconds(1), Duration()}};
-  for (const Fill& fill : fills) {
+  const FillHeader fills[] = {{},
+                              {true, 5, Duration::millis(20), Duration::millis(150)},
+                              {true, 5, Duration::seconds(1), Duration()}};
+  for (const FillHeader& fill : fills) {
     std::string bytes;
     encode(fill, bytes);
     bytes += "the answer";
     std::string_view rest = bytes;
-    const Result<Fill> taken = take_fill(rest);
+    const Result<FillHeader> taken = take_fill(rest);
     ASSERT_TRUE(taken.ok());
     EXPECT_EQ(*taken, fill);
     EXPECT_EQ(rest, "the answer");

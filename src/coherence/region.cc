@@ -17,21 +17,21 @@ void Region::set_options(const RegionOptions& options) {
   options_ = options;
   // S3-FIFO eviction uses two queues, small_ and main_, but LRU uses only main_. After a switch to
   // LRU, move all cache entries to main_.
-  while (options_.eviction == Eviction::kLru && small_.count() != 0) {
+  while (options_.eviction == EvictionPolicy::kLru && small_.count() != 0) {
     promote(*small_.oldest());
   }
 }
 
-void Region::promote(Line& line) {
+void Region::promote(CacheLine& line) {
   small_.remove(line);
   line.queue = kMain;
   line.hits = 0;
   main_.push(line);
 }
 
-void Region::added(Line& line) {
+void Region::added(CacheLine& line) {
   const bool is_known = gone_numbers_.erase(line.id) != 0;
-  const bool is_small = options_.eviction == Eviction::kS3Fifo && !is_known;
+  const bool is_small = options_.eviction == EvictionPolicy::kS3Fifo && !is_known;
   line.hits = 0;
   line.queue = is_small ? kSmall : kMain;
   (is_small ? small_ : main_).push(line);
@@ -42,8 +42,8 @@ void Region::added(Line& line) {
   in_scope = {line.scope.number, lines_of(line.scope) + 1};
 }
 
-void Region::was_read(Line& line) {
-  if (options_.eviction == Eviction::kS3Fifo) {
+void Region::was_read(CacheLine& line) {
+  if (options_.eviction == EvictionPolicy::kS3Fifo) {
     line.hits = std::min<uint8_t>(line.hits + 1, kHitsMax);
     return;
   }
@@ -53,7 +53,7 @@ void Region::was_read(Line& line) {
   }
 }
 
-void Region::removing(Line& line) {
+void Region::removing(CacheLine& line) {
   (line.queue == kSmall ? small_ : main_).remove(line);
   if (lines_of(line.scope) != 0) {
     --by_scope_[line.scope.at].lines;
@@ -70,14 +70,14 @@ bool Region::small_is_full() const {
          small_.bytes() > options_.bytes_max / kSmallShare;
 }
 
-Line* Region::victim() {
+CacheLine* Region::victim() {
   if (!is_full()) {
     return nullptr;
   }
   // The loop terminates, because each iteration promotes an entry or decrements its hit count.
   while (true) {
     if (small_.count() != 0 && (small_is_full() || main_.count() == 0)) {
-      Line* const line = small_.oldest();
+      CacheLine* const line = small_.oldest();
       if (line->hits == 0) {
         remember(line->id);
         return line;
@@ -85,7 +85,7 @@ Line* Region::victim() {
       promote(*line);
       continue;
     }
-    Line* const line = main_.oldest();
+    CacheLine* const line = main_.oldest();
     if (line->hits == 0) {
       return line;
     }

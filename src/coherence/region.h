@@ -31,8 +31,8 @@
 namespace quorate::coherence {
 
 // Identifies the lease ("scope") under which a cache entry was cached. `at` is the lease's index in
-// Holder::scopes_, and `number` is the lease's generation at the time of caching. The entry becomes
-// invalid when the generation changes.
+// CacheHolder::scopes_, and `number` is the lease's generation at the time of caching. The entry
+// becomes invalid when the generation changes.
 struct ScopeRef {
   uint32_t at = 0;
   uint64_t number = 0;
@@ -40,7 +40,7 @@ struct ScopeRef {
 
 class Region;
 
-struct Line {
+struct CacheLine {
   LineId id;
   Region* region = nullptr;
   ScopeRef scope = {};
@@ -49,18 +49,18 @@ struct Line {
   std::string answer = {};
 
   // Used only by the region's eviction policy.
-  Line* newer = nullptr;
-  Line* older = nullptr;
+  CacheLine* newer = nullptr;
+  CacheLine* older = nullptr;
   uint8_t queue = 0;
   uint8_t hits = 0;
 
-  [[nodiscard]] size_t bytes() const { return sizeof(Line) + query.size() + answer.size(); }
+  [[nodiscard]] size_t bytes() const { return sizeof(CacheLine) + query.size() + answer.size(); }
 };
 
 // An intrusive FIFO list of cache entries. It does not own them.
 class LineQueue {
  public:
-  void push(Line& line) {
+  void push(CacheLine& line) {
     line.newer = nullptr;
     line.older = newest_;
     (newest_ == nullptr ? oldest_ : newest_->newer) = &line;
@@ -68,19 +68,19 @@ class LineQueue {
     ++count_;
     bytes_ += line.bytes();
   }
-  void remove(Line& line) {
+  void remove(CacheLine& line) {
     (line.newer == nullptr ? newest_ : line.newer->older) = line.older;
     (line.older == nullptr ? oldest_ : line.older->newer) = line.newer;
     --count_;
     bytes_ -= line.bytes();
   }
-  [[nodiscard]] Line* oldest() const { return oldest_; }
+  [[nodiscard]] CacheLine* oldest() const { return oldest_; }
   [[nodiscard]] size_t count() const { return count_; }
   [[nodiscard]] size_t bytes() const { return bytes_; }
 
  private:
-  Line* newest_ = nullptr;
-  Line* oldest_ = nullptr;
+  CacheLine* newest_ = nullptr;
+  CacheLine* oldest_ = nullptr;
   size_t count_ = 0;
   size_t bytes_ = 0;
 };
@@ -92,10 +92,10 @@ class Region {
   void set_options(const RegionOptions& options);
   [[nodiscard]] const RegionOptions& options() const { return options_; }
 
-  void added(Line& line);
-  void was_read(Line& line);
+  void added(CacheLine& line);
+  void was_read(CacheLine& line);
   // Must be called before the cache entry is erased or changes its size.
-  void removing(Line& line);
+  void removing(CacheLine& line);
   // A cache entry is valid only under the lease with which it was cached. Returns the number of
   // entries for this lease and generation (see ScopeRef).
   [[nodiscard]] uint64_t lines_of(ScopeRef scope) const {
@@ -107,7 +107,7 @@ class Region {
   }
   // Returns the next cache entry to evict, or null if the region is within its limits. The caller
   // must remove that entry before the next call.
-  [[nodiscard]] Line* victim();
+  [[nodiscard]] CacheLine* victim();
 
   [[nodiscard]] RegionStats stats() const;
   RegionStats counts;  // hits, misses and invalidations; the user of the Region counts them
@@ -115,7 +115,7 @@ class Region {
  private:
   [[nodiscard]] bool is_full() const;
   [[nodiscard]] bool small_is_full() const;
-  void promote(Line& line);
+  void promote(CacheLine& line);
   void remember(LineId id);
 
   struct InScope {

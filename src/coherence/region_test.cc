@@ -27,17 +27,17 @@ class Lines {
       region_.was_read(found->second);
       return true;
     }
-    Line& line = lines_[key];
+    CacheLine& line = lines_[key];
     line.id = LineId(key);
     line.region = &region_;
     region_.added(line);
-    while (Line* const victim = region_.victim()) {
+    while (CacheLine* const victim = region_.victim()) {
       region_.removing(*victim);
       lines_.erase(victim->id.value());
     }
     return false;
   }
-  void set_eviction(Eviction eviction) {
+  void set_eviction(EvictionPolicy eviction) {
     region_.set_options({.entries_max = region_.options().entries_max, .eviction = eviction});
   }
   [[nodiscard]] size_t size() const { return lines_.size(); }
@@ -45,7 +45,7 @@ class Lines {
 
  private:
   Region region_;
-  std::unordered_map<uint64_t, Line> lines_;
+  std::unordered_map<uint64_t, CacheLine> lines_;
 };
 
 class Zipf {
@@ -68,7 +68,7 @@ class Zipf {
 };
 
 // Returns the hit rate of the Zipf-distributed reads, in per mille.
-int hits_of(Eviction eviction, size_t scan_every) {
+int hits_of(EvictionPolicy eviction, size_t scan_every) {
   constexpr size_t kKeys = 10'000;
   constexpr int kReads = 400'000;
   Lines lines({.entries_max = 1'000, .eviction = eviction});
@@ -87,10 +87,10 @@ int hits_of(Eviction eviction, size_t scan_every) {
 }
 
 TEST(cache_region, s3_fifo_has_a_higher_hit_rate_than_lru) {
-  const int lru = hits_of(Eviction::kLru, 0);
-  const int fifo = hits_of(Eviction::kS3Fifo, 0);
-  const int lru_scanned = hits_of(Eviction::kLru, 10'000);
-  const int fifo_scanned = hits_of(Eviction::kS3Fifo, 10'000);
+  const int lru = hits_of(EvictionPolicy::kLru, 0);
+  const int fifo = hits_of(EvictionPolicy::kS3Fifo, 0);
+  const int lru_scanned = hits_of(EvictionPolicy::kLru, 10'000);
+  const int fifo_scanned = hits_of(EvictionPolicy::kS3Fifo, 10'000);
   std::printf("hits per mille, 1,000 of 10,000 keys: LRU %d, S3-FIFO %d; with scans: %d, %d\n", lru,
               fifo, lru_scanned, fifo_scanned);
   EXPECT_GE(fifo, lru + 30);
@@ -98,7 +98,7 @@ TEST(cache_region, s3_fifo_has_a_higher_hit_rate_than_lru) {
 }
 
 TEST(cache_region, never_exceeds_its_entry_limit) {
-  for (const Eviction eviction : {Eviction::kLru, Eviction::kS3Fifo}) {
+  for (const EvictionPolicy eviction : {EvictionPolicy::kLru, EvictionPolicy::kS3Fifo}) {
     for (const size_t entries_max : {0u, 1u, 2u, 9u, 10u, 100u}) {
       Lines lines({.entries_max = entries_max, .eviction = eviction});
       Prng prng(testing::seed(3));
@@ -113,7 +113,7 @@ TEST(cache_region, never_exceeds_its_entry_limit) {
 }
 
 TEST(cache_region, never_exceeds_its_byte_limit) {
-  Lines lines({.bytes_max = 10 * sizeof(Line)});
+  Lines lines({.bytes_max = 10 * sizeof(CacheLine)});
   for (uint64_t key = 0; key < 100; ++key) {
     (void)lines.read(key);
   }
@@ -121,7 +121,7 @@ TEST(cache_region, never_exceeds_its_byte_limit) {
 }
 
 TEST(cache_region, lru_evicts_the_least_recently_read_entry) {
-  Lines lines({.entries_max = 2, .eviction = Eviction::kLru});
+  Lines lines({.entries_max = 2, .eviction = EvictionPolicy::kLru});
   (void)lines.read(1);
   (void)lines.read(2);
   EXPECT_TRUE(lines.read(1));
@@ -132,7 +132,7 @@ TEST(cache_region, lru_evicts_the_least_recently_read_entry) {
 
 TEST(cache_region, every_unread_entry_can_be_evicted_after_a_switch_to_lru) {
   constexpr uint64_t kLines = 100;
-  Lines lines({.entries_max = kLines, .eviction = Eviction::kS3Fifo});
+  Lines lines({.entries_max = kLines, .eviction = EvictionPolicy::kS3Fifo});
   const auto hits = [&lines](uint64_t begin, uint64_t end) {
     uint64_t count = 0;
     for (uint64_t key = begin; key < end; ++key) {
@@ -141,7 +141,7 @@ TEST(cache_region, every_unread_entry_can_be_evicted_after_a_switch_to_lru) {
     return count;
   };
   EXPECT_EQ(hits(0, kLines), 0u);
-  lines.set_eviction(Eviction::kLru);
+  lines.set_eviction(EvictionPolicy::kLru);
   EXPECT_EQ(hits(0, kLines), kLines);
   EXPECT_EQ(hits(kLines, 2 * kLines), 0u);
   EXPECT_EQ(hits(kLines, 2 * kLines), kLines) << "the region has room for all of them";

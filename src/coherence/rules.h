@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Rules: a table with one caching rule per service. A rule says which responses may be cached, and
-// which cached responses a command may make stale. The server fills the table at startup and passes
-// it to the node. If a service has no rule, its responses are never cached.
+// CachingRules: a table with one caching rule per service. A rule says which responses may be
+// cached, and which cached responses a command may make stale. The server fills the table at
+// startup and passes it to the node. If a service has no rule, its responses are never cached.
 #pragma once
 
 #include <array>
@@ -19,18 +19,18 @@
 
 namespace quorate::coherence {
 
-struct Rule {
+struct CachingRule {
   // Adds to `touched` the ids of all cached responses that the command could make stale, whatever
   // the state to which the command is applied. A command that cannot be decoded adds no ids.
   void (*add_touched)(std::string_view command, TouchedLines& touched) = nullptr;
   // Returns nothing if the response to the query must not be cached.
-  std::optional<Keepable> (*keepable)(const state::Hosted& machine, std::string_view query,
-                                      Stamp now) = nullptr;
+  std::optional<Cacheable> (*keepable)(const state::AnyMachine& machine, std::string_view query,
+                                       Stamp now) = nullptr;
 };
 
-class Rules {
+class CachingRules {
  public:
-  void add(state::ServiceId service, const Rule& rule) {
+  void add(state::ServiceId service, const CachingRule& rule) {
     ASSERT(rule.add_touched != nullptr && rule.keepable != nullptr);
     rules_[static_cast<size_t>(service)] = rule;
     is_empty_ = false;
@@ -40,7 +40,7 @@ class Rules {
   // Adds to `touched` the ids of the cached responses that the command may make stale.
   void add_touched(state::ServiceId service, std::string_view command,
                    TouchedLines& touched) const {
-    const Rule& rule = rules_[static_cast<size_t>(service)];
+    const CachingRule& rule = rules_[static_cast<size_t>(service)];
     if (rule.add_touched != nullptr) {
       rule.add_touched(state::without_routing(command), touched);
     }
@@ -61,10 +61,10 @@ class Rules {
     }
     return touched;
   }
-  [[nodiscard]] std::optional<Keepable> keepable(state::ServiceId service,
-                                                 const state::Hosted& machine,
-                                                 std::string_view query, Stamp now) const {
-    const Rule& rule = rules_[static_cast<size_t>(service)];
+  [[nodiscard]] std::optional<Cacheable> keepable(state::ServiceId service,
+                                                  const state::AnyMachine& machine,
+                                                  std::string_view query, Stamp now) const {
+    const CachingRule& rule = rules_[static_cast<size_t>(service)];
     if (rule.keepable == nullptr) {
       return std::nullopt;
     }
@@ -72,7 +72,7 @@ class Rules {
   }
 
  private:
-  std::array<Rule, state::kServicesMax> rules_;
+  std::array<CachingRule, state::kServicesMax> rules_;
   bool is_empty_ = true;
 };
 

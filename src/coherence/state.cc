@@ -20,9 +20,9 @@ constexpr uint8_t kLeaseCommand = 0;
 constexpr uint8_t kPlaceCommand = 1;
 constexpr size_t kImageBytesMax = 8 + size_t{13} * (limits::kKeyspacesMax + 1);
 
-class Image final : public state::SnapshotSource {
+class StateSnapshot final : public state::SnapshotSource {
  public:
-  explicit Image(std::string bytes) : bytes_(std::move(bytes)) {}
+  explicit StateSnapshot(std::string bytes) : bytes_(std::move(bytes)) {}
   bool next(size_t, std::string& out) override {
     out.append(bytes_);
     return false;
@@ -32,12 +32,12 @@ class Image final : public state::SnapshotSource {
   const std::string bytes_;
 };
 
-Place::Stage read_stage(Reader& reader) {
+RegionEpoch::RegionStage read_stage(Reader& reader) {
   const uint8_t stage = reader.u8();
-  if (stage > static_cast<uint8_t>(Place::Stage::kClosed)) {
+  if (stage > static_cast<uint8_t>(RegionEpoch::RegionStage::kClosed)) {
     reader.fail();
   }
-  return static_cast<Place::Stage>(stage);
+  return static_cast<RegionEpoch::RegionStage>(stage);
 }
 
 }  // namespace
@@ -61,7 +61,7 @@ Result<State::Command> State::decode_command(std::string_view bytes) {
   const uint8_t kind = reader.u8();
   const uint64_t number = reader.varint();
   if (kind == kPlaceCommand) {
-    const Place place{reader.varint(), read_stage(reader)};
+    const RegionEpoch place{reader.varint(), read_stage(reader)};
     if (reader.done() && number <= limits::kKeyspacesMax) {
       return Command{.region = static_cast<uint32_t>(number), .place = place};
     }
@@ -83,17 +83,17 @@ State::Answer State::apply(const Command& command, const state::ApplyContext&) {
   return {};
 }
 
-Place State::place_of(uint32_t region) const {
+RegionEpoch State::place_of(uint32_t region) const {
   const auto found = places_.find(region);
   if (found == places_.end()) {
-    return Place();
+    return RegionEpoch();
   }
   return found->second;
 }
 
 uint64_t State::epoch_of(uint64_t region) const {
-  const Place place = place_of(static_cast<uint32_t>(region));
-  return place.stage == Place::Stage::kClosed ? 0 : place.epoch;
+  const RegionEpoch place = place_of(static_cast<uint32_t>(region));
+  return place.stage == RegionEpoch::RegionStage::kClosed ? 0 : place.epoch;
 }
 
 std::string State::image() const {
@@ -116,7 +116,7 @@ uint64_t State::digest() const {
 }
 
 std::unique_ptr<state::SnapshotSource> State::freeze() const {
-  return std::make_unique<Image>(image());
+  return std::make_unique<StateSnapshot>(image());
 }
 
 void State::restore_begin() { *this = State(); }

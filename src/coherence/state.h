@@ -11,7 +11,7 @@
 // stale. The group therefore rejects a request that is based on other settings than the recorded
 // ones (state/routing.h).
 //
-// The stages of a region (Place::Stage), and where its values are:
+// The stages of a region (RegionEpoch::RegionStage), and where its values are:
 //
 //   initially (log) --> open (memory) --> closing (dirty values are saved) --> closed (log)
 //
@@ -36,18 +36,18 @@
 
 namespace quorate::coherence {
 
-// Place: identifies the settings that this group currently uses for a cache region. They determine
-// whether the region's values are in the log or in the leader's memory. A newer Place compares
-// greater than an older one.
-struct Place {
-  enum class Stage : uint8_t {
+// Identifies the settings that this group currently uses for a cache region. They determine
+// whether the region's values are in the log or in the leader's memory. A newer RegionEpoch
+// compares greater than an older one.
+struct RegionEpoch {
+  enum class RegionStage : uint8_t {
     kOpen = 0,
     kClosing = 1,  // the leader serves no more requests, and saves its dirty values
     kClosed = 2,
   };
   uint64_t epoch = 0;  // the id of the region's settings; never reused
-  Stage stage = Stage::kOpen;
-  auto operator<=>(const Place&) const = default;
+  RegionStage stage = RegionStage::kOpen;
+  auto operator<=>(const RegionEpoch&) const = default;
 };
 
 class State {
@@ -58,7 +58,7 @@ class State {
   struct Command {
     Duration lease = {};
     uint32_t region = 0;
-    std::optional<Place> place = {};  // not set if the command carries a lease
+    std::optional<RegionEpoch> place = {};  // not set if the command carries a lease
   };
   struct Query {};
   struct Answer {
@@ -77,7 +77,7 @@ class State {
 
   [[nodiscard]] Duration lease() const { return lease_; }
 
-  [[nodiscard]] Place place_of(uint32_t region) const;
+  [[nodiscard]] RegionEpoch place_of(uint32_t region) const;
   // If the region's values are in the leader's memory, returns the id of its current settings.
   // Returns zero if the values are in the Raft log.
   [[nodiscard]] uint64_t epoch_of(uint64_t region) const;
@@ -99,7 +99,7 @@ class State {
   [[nodiscard]] std::string image() const;
 
   Duration lease_;
-  std::map<uint32_t, Place> places_;
+  std::map<uint32_t, RegionEpoch> places_;
   std::string restored_;
 };
 

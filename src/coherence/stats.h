@@ -10,12 +10,12 @@
 
 namespace quorate::coherence {
 
-enum class Eviction : uint8_t { kS3Fifo = 0, kLru = 1 };
+enum class EvictionPolicy : uint8_t { kS3Fifo = 0, kLru = 1 };
 
 struct RegionOptions {
   size_t entries_max = 100'000;
   size_t bytes_max = 64ull * 1024 * 1024;
-  Eviction eviction = Eviction::kS3Fifo;
+  EvictionPolicy eviction = EvictionPolicy::kS3Fifo;
   bool operator==(const RegionOptions&) const = default;
 };
 

@@ -17,7 +17,7 @@ namespace {
 
 constexpr GroupId kWalked(1);
 constexpr NodeId kHomeNode(9);
-constexpr Holder::Asked kKey{kWalked, LineId(5), 0, "get k"};
+constexpr CacheHolder::LineQuery kKey{kWalked, LineId(5), 0, "get k"};
 
 class Trio : private Leadership {
  public:
@@ -30,10 +30,10 @@ class Trio : private Leadership {
   }
 
   std::string read(uint32_t node) {
-    if (const Line* const line = holder(node).find(kKey, now_)) {
+    if (const CacheLine* const line = holder(node).find(kKey, now_)) {
       return line->answer;
     }
-    const Holder::Miss miss = holder(node).miss(kKey, node, now_);
+    const CacheHolder::Miss miss = holder(node).miss(kKey, node, now_);
     const std::optional<uint64_t> session = home_.keep(kWalked, kKey.line, NodeId(node), now_);
     (void)holder(node).filled(miss.request, kHomeNode,
                               {.keep = session.has_value(), .session = session.value_or(0)}, value_,
@@ -42,8 +42,8 @@ class Trio : private Leadership {
     return value_;
   }
   void write(const std::string& value) {
-    const Home::Ticket ticket = home_.begin_write(kWalked, {.lines = {kKey.line}}, now_);
-    for (const Home::Sending& sending : home_.take_sendings()) {
+    const CacheHome::Ticket ticket = home_.begin_write(kWalked, {.lines = {kKey.line}}, now_);
+    for (const CacheHome::OutgoingInvalidation& sending : home_.take_sendings()) {
       EXPECT_FALSE(home_.may_propose(kWalked, ticket, now_));
       holder(sending.to.value()).invalidate(kHomeNode, sending.invalidation);
       home_.acknowledged(sending.to, {sending.invalidation.number, kWalked});
@@ -65,10 +65,10 @@ class Trio : private Leadership {
 
  private:
   bool is_certain(GroupId) override { return true; }
-  Holder& holder(uint32_t node) { return holders_.at(node - 1); }
+  CacheHolder& holder(uint32_t node) { return holders_.at(node - 1); }
 
-  Home home_{{}};
-  std::array<Holder, 3> holders_;
+  CacheHome home_{{}};
+  std::array<CacheHolder, 3> holders_;
   Instant now_ = Instant() + Duration::seconds(1);
   std::string value_ = "a";
   uint64_t index_ = 0;
@@ -97,8 +97,8 @@ class Owned : private Leadership {
     store_.begin(kWalked, 1, Stamp());
   }
   void write(const std::string& value) {
-    const Home::Ticket ticket = home_.begin_write(kWalked, {.lines = {kKey.line}}, now_);
-    for (const Home::Sending& sending : home_.take_sendings()) {
+    const CacheHome::Ticket ticket = home_.begin_write(kWalked, {.lines = {kKey.line}}, now_);
+    for (const CacheHome::OutgoingInvalidation& sending : home_.take_sendings()) {
       holders_.at(sending.to.value()).invalidate(kHomeNode, sending.invalidation);
       home_.acknowledged(sending.to, {sending.invalidation.number, kWalked});
     }
@@ -113,15 +113,15 @@ class Owned : private Leadership {
     home_.withdraw(kWalked, ticket);
   }
   void save() {
-    for (const HomeStore::Unsaved& write : store_.take_unsaved(1, stamp_, 10)) {
-      store_.saved(write, HomeStore::Saving::kSaved);
+    for (const HomeStore::DirtyValue& write : store_.take_unsaved(1, stamp_, 10)) {
+      store_.saved(write, HomeStore::WriteBackOutcome::kSaved);
     }
   }
   std::string read(uint32_t node) {
     const HomeRequest request{.region = 1, .key = "k"};
     const std::string value(store_.get(kWalked, request, stamp_).value);
-    Holder& holder = holders_.at(node);
-    const Holder::Miss miss = holder.miss(kKey, 1, now_);
+    CacheHolder& holder = holders_.at(node);
+    const CacheHolder::Miss miss = holder.miss(kKey, 1, now_);
     (void)home_.renew(NodeId(node), {now_}, now_, *this);
     const std::optional<uint64_t> session = home_.keep(kWalked, kKey.line, NodeId(node), now_);
     store_.was_given(kWalked, request);
@@ -149,9 +149,9 @@ class Owned : private Leadership {
  private:
   bool is_certain(GroupId) override { return true; }
 
-  Home home_{{}};
+  CacheHome home_{{}};
   HomeStore store_;
-  std::array<Holder, 4> holders_;
+  std::array<CacheHolder, 4> holders_;
   Instant now_ = Instant() + Duration::seconds(1);
   Stamp stamp_ = Stamp::from_millis(1'000);
 };

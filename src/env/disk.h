@@ -30,7 +30,7 @@ namespace quorate::env {
 // The pause before a call that has failed with Reason::kOutOfDescriptors is repeated.
 inline constexpr Duration kOpenRetryPause = Duration::millis(20);
 
-enum class Sync : uint8_t { kNone, kData };
+enum class SyncMode : uint8_t { kNone, kData };
 
 enum class OpenMode : uint8_t {
   kRead,    // the file must exist
@@ -49,14 +49,14 @@ class File {
   [[nodiscard]] virtual Result<size_t> read(uint64_t offset, std::span<char> out) = 0;
   // Writes the pieces one after the other from `offset`, then syncs if asked. The bytes must stay
   // as they are until `done` has run.
-  virtual void write(uint64_t offset, std::vector<std::string_view> pieces, Sync sync,
+  virtual void write(uint64_t offset, std::vector<std::string_view> pieces, SyncMode sync,
                      WriteDone done) = 0;
   // zero() preallocates a part of the file by writing zeros, so that later writes need not allocate
   // blocks. It has low priority and is not ordered with other writes. `offset` must be a multiple
   // of kBlockBytes, and `bytes` at most kZeroBytesMax.
   static constexpr size_t kBlockBytes = 4 * 1024;
   static constexpr size_t kZeroBytesMax = 256 * 1024;
-  virtual void zero(uint64_t offset, size_t bytes, Sync sync, WriteDone done) {
+  virtual void zero(uint64_t offset, size_t bytes, SyncMode sync, WriteDone done) {
     static const std::string zeros(kZeroBytesMax, '\0');
     write(offset, {std::string_view(zeros).substr(0, bytes)}, sync, std::move(done));
   }
@@ -65,7 +65,7 @@ class File {
   // other files. They are not ordered with calls of write(). A requested sync applies to the whole
   // file, including data written earlier. `offset` and the size of `bytes` must be multiples of
   // kBlockBytes. `bytes` may be empty.
-  virtual void write_aside(uint64_t offset, std::string bytes, Sync sync, WriteDone done) {
+  virtual void write_aside(uint64_t offset, std::string bytes, SyncMode sync, WriteDone done) {
     auto kept = std::make_unique<const std::string>(std::move(bytes));
     const std::string_view view = *kept;
     write(offset, {view}, sync,

@@ -120,7 +120,7 @@ struct NodeRequest {
 
 // The result of a change to the cluster: how many replicas and leaders have to move. The moves
 // happen afterwards, and ClusterStatus shows their progress.
-struct Changed {
+struct PlannedMoves {
   NodeId node;
   uint64_t replicas_to_move = 0;
   uint64_t leaders_to_move = 0;
@@ -129,7 +129,7 @@ struct Changed {
 
 class Admin {
  public:
-  using Done = UniqueFunction<void(Result<Changed>)>;
+  using Done = UniqueFunction<void(Result<PlannedMoves>)>;
   virtual ~Admin() = default;
 
   [[nodiscard]] virtual ClusterStatus status() = 0;

@@ -59,16 +59,17 @@ std::string destruction_of(const Request& request) {
 // records them.
 bool changes_cluster(const LiveExchange& exchange) {
   const Router::Route* const route = exchange.route();
-  return route != nullptr && (route->text.access == Access::kAdmin || route->text.administers) &&
+  return route != nullptr &&
+         (route->text.access == RouteAccess::kAdmin || route->text.administers) &&
          !route->text.reads && !route->text.is_routine && exchange.request().method != Method::kGet;
 }
 
 // Returns an error if the node's present state does not allow an administrative request, or one
 // that bypasses the checks of node::Requests.
-Status check_administration(const listener::Gate& gate, const LiveExchange& exchange) {
+Status check_administration(const listener::Authenticator& gate, const LiveExchange& exchange) {
   const bool changes = changes_cluster(exchange);
-  const RouteText& route = exchange.route()->text;
-  if (changes || route.access == Access::kAdmin || route.exports) {
+  const RouteDoc& route = exchange.route()->text;
+  if (changes || route.access == RouteAccess::kAdmin || route.exports) {
     RETURN_IF_ERROR(gate.may_trust(*exchange.request().caller));
   }
   if (!changes) {
@@ -116,7 +117,7 @@ void Connection::enter_gate(const std::shared_ptr<LiveExchange>& exchange) {
     enter_open(exchange);
   } else {
     admitted_ = exchange;
-    recheck_at_ = exchange->begun() + listener::Gate::kRecheckInterval;
+    recheck_at_ = exchange->begun() + listener::Authenticator::kRecheckInterval;
     is_rechecking_ = false;
     admit(shared_, exchange);
   }
@@ -131,7 +132,7 @@ void Connection::recheck_rights(Instant now) {
   if (std::exchange(is_rechecking_, true)) {
     return close();
   }
-  recheck_at_ = now + listener::Gate::kRecheckTimeout;
+  recheck_at_ = now + listener::Authenticator::kRecheckTimeout;
   shared_->options.gate->admit(*shown_in(exchange->request().header("Authorization").value()),
                                /*peer=*/"",
                                [self = self(), exchange](const Result<CallerRef>& checked) {
@@ -143,7 +144,7 @@ void Connection::recheck_rights(Instant now) {
 
 void Connection::end_recheck(LiveExchange& exchange, const Result<CallerRef>& checked) {
   is_rechecking_ = false;
-  recheck_at_ = shared_->now() + listener::Gate::kRecheckInterval;
+  recheck_at_ = shared_->now() + listener::Authenticator::kRecheckInterval;
   // If this node cannot read the list of users right now, the client keeps its old rights.
   const Code code = checked.status().code();
   if (code == Code::kUnavailable || !(is(State::kHandling) || is(State::kStreaming))) {
@@ -171,7 +172,7 @@ void Connection::end_recheck(LiveExchange& exchange, const Result<CallerRef>& ch
 
 // A request is admitted again after each wait in a queue, because its token may have been revoked
 // meanwhile. REQUIRES: the server exists.
-void Connection::admit(const std::weak_ptr<Server::Shared>& server,
+void Connection::admit(const std::weak_ptr<Server::SharedState>& server,
                        const std::shared_ptr<LiveExchange>& exchange) {
   const Result<listener::Credentials> credentials =
       shown_in(exchange->request().header("Authorization").value_or(""));
@@ -179,7 +180,7 @@ void Connection::admit(const std::weak_ptr<Server::Shared>& server,
     exchange->send(refusal(credentials.status()));
     return;
   }
-  listener::Gate* const gate = server.lock()->options.gate;
+  listener::Authenticator* const gate = server.lock()->options.gate;
   gate->admit(
       *credentials, exchange->request().peer, [exchange, gate, server](Result<CallerRef> caller) {
         if (!caller.ok()) {
@@ -194,7 +195,7 @@ void Connection::admit(const std::weak_ptr<Server::Shared>& server,
           return;
         }
         Router::Route& route = *exchange->route();
-        if (route.text.access == Access::kAdmin && !(*caller)->administers()) {
+        if (route.text.access == RouteAccess::kAdmin && !(*caller)->administers()) {
           exchange->send(
               refusal(Status(Code::kPermissionDenied,
                              (*caller)->name() + " is not an administrator of this cluster")));
@@ -209,7 +210,7 @@ void Connection::admit(const std::weak_ptr<Server::Shared>& server,
 }
 
 void Connection::enter_open(const std::shared_ptr<LiveExchange>& exchange) {
-  const std::optional<Hosts>& hosts = shared_->options.hosts;
+  const std::optional<HostAllowlist>& hosts = shared_->options.hosts;
   const std::string_view host = exchange->request().header("Host").value_or("");
   if (hosts.has_value() && !hosts->takes(host)) {
     exchange->send(error_response(Status(
@@ -229,7 +230,7 @@ void Connection::enter_open(const std::shared_ptr<LiveExchange>& exchange) {
 
 // A destructive request is written to the audit log before it runs, because it may take effect even
 // if this node never learns the outcome.
-void Connection::note_if_destructive(listener::Gate* gate, const LiveExchange& exchange) {
+void Connection::note_if_destructive(listener::Authenticator* gate, const LiveExchange& exchange) {
   const Request& request = exchange.request();
   if (request.caller != nullptr && exchange.route()->text.destroys) {
     gate->note(request.caller->name(), request.peer, destruction_of(request), "asked");

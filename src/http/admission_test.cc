@@ -9,7 +9,7 @@ namespace quorate::http {
 namespace {
 
 // Authenticates one administrator, by a token or by the password "late", which is slow to verify.
-class TestGate final : public listener::Gate {
+class TestGate final : public listener::Authenticator {
  public:
   explicit TestGate(boost::asio::io_context& loop) : loop_(loop) {}
 
@@ -93,7 +93,7 @@ class HttpRevocation : public HttpAdmission {
   // Sends a body that takes several steps to decompress, and returns the status of the response.
   std::string send_compressed() {
     std::string packed;
-    EXPECT_TRUE(pack(Coding::kZstd, std::string(4'000'000, 'b'), packed));
+    EXPECT_TRUE(pack(ContentEncoding::kZstd, std::string(4'000'000, 'b'), packed));
     Client client(start());
     client.send(
         "POST /wipe HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer right\r\n"
@@ -118,11 +118,11 @@ TEST_F(HttpRevocation, a_request_that_is_admitted_several_times_is_audited_once)
 
 TEST_F(HttpAdmission, an_admin_can_read_but_not_write_while_the_audit_log_is_unavailable) {
   for (const Method method : {Method::kGet, Method::kPost}) {
-    router_.add({.method = method, .pattern = "/nodes", .access = Access::kAdmin},
+    router_.add({.method = method, .pattern = "/nodes", .access = RouteAccess::kAdmin},
                 [](const Request&, Responder responder) { responder.send({}); });
   }
   router_.add(
-      reading({.method = Method::kPost, .pattern = "/nodes:dump", .access = Access::kAdmin}),
+      reading({.method = Method::kPost, .pattern = "/nodes:dump", .access = RouteAccess::kAdmin}),
       [](const Request&, Responder responder) { responder.send({}); });
   gate_.changes = Status(Code::kUnavailable, "no audit log");
   options_.gate = &gate_;

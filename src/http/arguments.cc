@@ -23,12 +23,12 @@ Status wrong_field(std::string_view name, std::string_view expected) {
                 "'" + std::string(name) + "' must be " + std::string(expected));
 }
 
-struct UnitRow {
+struct UnitSuffix {
   std::string_view suffix;
   int64_t millis;
 };
 // "ms" comes before "s" and "m", because the first match is used.
-constexpr std::array<UnitRow, 6> kUnits = {
+constexpr std::array<UnitSuffix, 6> kUnits = {
     {{"ms", 1}, {"s", 1'000}, {"m", 60'000}, {"h", 3'600'000}, {"d", 86'400'000}, {"", 1'000}}};
 
 constexpr Duration kTimeoutDefault = Duration::seconds(10);
@@ -36,11 +36,11 @@ constexpr Duration kTimeoutMax = Duration::seconds(300);
 constexpr size_t kIdempotencyKeyBytesMax = 256;
 constexpr uint64_t kIdempotencyAgeMillisMax = 24 * 3'600 * 1'000;
 
-struct ConsistencyRow {
+struct ConsistencyName {
   std::string_view name;
   state::Consistency value;
 };
-constexpr std::array<ConsistencyRow, 4> kConsistencies = {{
+constexpr std::array<ConsistencyName, 4> kConsistencies = {{
     {"linearizable", state::Consistency::kLinearizable},
     {"follower", state::Consistency::kFollower},
     {"bounded", state::Consistency::kBounded},
@@ -115,7 +115,7 @@ Result<uint64_t> parse_number(std::string_view text, std::string_view name) {
 }
 
 Result<Duration> parse_duration(std::string_view text, std::string_view name) {
-  const auto row = std::find_if(kUnits.begin(), kUnits.end(), [text](const UnitRow& unit) {
+  const auto row = std::find_if(kUnits.begin(), kUnits.end(), [text](const UnitSuffix& unit) {
     return text.ends_with(unit.suffix);
   });
   const Result<uint64_t> count =
@@ -150,13 +150,13 @@ std::optional<std::string_view> argument(const Request& request, std::string_vie
 Status check_query(const Request& request, std::span<const Parameter> known) {
   for (const auto& [name, value] : request.query) {
     if (std::any_of(known.begin(), known.end(), [&name = name](const Parameter& parameter) {
-          return parameter.in == In::kQuery && parameter.name == name;
+          return parameter.in == ParameterIn::kQuery && parameter.name == name;
         })) {
       continue;
     }
     std::string names;
     for (const Parameter& parameter : known) {
-      if (parameter.in == In::kQuery) {
+      if (parameter.in == ParameterIn::kQuery) {
         names.append(names.empty() ? "" : ", ").append(parameter.name);
       }
     }
@@ -357,7 +357,7 @@ Result<state::ReadMode> read_mode(const Request& request) {
   if (name) {
     const auto* const found =
         std::find_if(kConsistencies.begin(), kConsistencies.end(),
-                     [&name](const ConsistencyRow& row) { return row.name == *name; });
+                     [&name](const ConsistencyName& row) { return row.name == *name; });
     if (found == kConsistencies.end()) {
       return wrong_field("consistency", "linearizable, follower, bounded or eventual");
     }
@@ -445,7 +445,7 @@ void write_bytes(std::string_view name, std::string_view bytes, JsonWriter& json
   }
 }
 
-void add_origin(const state::Origin& origin, Response& response) {
+void add_origin(const state::AnswerOrigin& origin, Response& response) {
   response.headers.reserve(response.headers.size() + 5);
   response.headers.emplace_back("Quorate-Group", std::to_string(origin.group.value()));
   response.headers.emplace_back("Quorate-Index", std::to_string(origin.index.value()));
@@ -461,7 +461,8 @@ void add_origin(const state::Origin& origin, Response& response) {
   }
 }
 
-void fail_from(const Responder& responder, const Status& status, const state::Origin& origin) {
+void fail_from(const Responder& responder, const Status& status,
+               const state::AnswerOrigin& origin) {
   std::string details;
   if (status.code() == Code::kDeadlock) {  // its message says who waits for whom
     JsonWriter json(details);

@@ -27,14 +27,14 @@ namespace quorate::http {
 // Owns the bytes that base64 fields decode to. It must outlive the commands that refer to them.
 using Arena = std::deque<std::string>;
 
-// Reading: unwraps results and keeps the first error, so that a function can read all parts of a
+// Unwraps results and keeps the first error, so that a function can read all parts of a
 // request and check for an error once.
 //
-//   Reading read;
+//   FirstError read;
 //   const uint64_t limit = read(number_field(body, "limit")).value_or(100);
 //   const bool backwards = read(flag_field(body, "reverse")).value_or(false);
 //   RETURN_IF_ERROR(read.status());
-class Reading {
+class FirstError {
  public:
   // Returns a default value if the result is an error.
   template <class T>
@@ -117,7 +117,7 @@ struct CallOptions {
 // Writes the bytes as the string field `name`. If they are not plain text, it writes them in
 // base64, in a field with the suffix "_base64".
 void write_bytes(std::string_view name, std::string_view bytes, JsonWriter& json);
-void add_origin(const state::Origin& origin, Response& response);
+void add_origin(const state::AnswerOrigin& origin, Response& response);
 // Responds with a JSON object. The callback `write` adds the fields.
 template <class Write>
 void send_object(const Responder& responder, Write write) {
@@ -131,6 +131,6 @@ void send_object(const Responder& responder, Write write) {
 }
 // Responds with an error. If a node has processed the request, headers such as Quorate-Node and
 // Quorate-Group say where that happened.
-void fail_from(const Responder& responder, const Status& status, const state::Origin& origin);
+void fail_from(const Responder& responder, const Status& status, const state::AnswerOrigin& origin);
 
 }  // namespace quorate::http

@@ -86,7 +86,7 @@ Result<meta::Grant> read_grant(const json::value& value) {
   }
   const json::object& object = value.get_object();
   RETURN_IF_ERROR(check_fields(object, {"service", "scope", "prefix", "rights", "deny"}));
-  Reading read;
+  FirstError read;
   const std::string service = read(text_field(object, "service")).value_or("");
   meta::Grant grant;
   grant.scope = read(text_field(object, "scope")).value_or("");
@@ -174,7 +174,7 @@ UniqueFunction<void(Status)> answer_done(const Responder& responder) {
 
 template <AccessKind kind>
 Status list(AccessAdmin& access, const Request& request, const Responder& responder) {
-  Reading read;
+  FirstError read;
   const state::ReadMode mode = read(read_mode(request));
   RETURN_IF_ERROR(read.status());
   access.list(kind, std::string(request.query_value("after").value_or("")), mode,
@@ -201,7 +201,7 @@ Status remove(AccessAdmin& access, const Request& request, const Responder& resp
 }
 
 Status put_user(AccessAdmin& access, const Request& request, const Responder& responder) {
-  Reading read;
+  FirstError read;
   const json::object body = read(read_body(request, {"password", "grants"}));
   const std::string password = read(text_field(body, "password")).value_or("");
   const AccessAdmin::Grants grants = read(read_grants(body));
@@ -211,7 +211,7 @@ Status put_user(AccessAdmin& access, const Request& request, const Responder& re
 }
 
 Status create_token(AccessAdmin& access, const Request& request, const Responder& responder) {
-  Reading read;
+  FirstError read;
   const json::object body = read(read_body(request, {"name", "grants", "ttl"}));
   const std::string name = read(text_field(body, "name")).value_or("");
   const std::optional<Duration> ttl = read(duration_field(body, "ttl"));
@@ -243,7 +243,7 @@ Status audit_head(AccessAdmin& access, const Request&, const Responder& responde
 // covers all names that begin with the query parameter `prefix`.
 void write_rights(const Request& request, state::ServiceId id, JsonWriter& json) {
   const std::string prefix(request.query_value("prefix").value_or(""));
-  const Caller::Place place = {.service = static_cast<uint8_t>(id)};
+  const Caller::AccessScope place = {.service = static_cast<uint8_t>(id)};
   json.key("may").begin_array();
   for (const RightName& right : kRights) {
     if (request.caller == nullptr || request.caller->may(right.bit, place, prefix)) {
@@ -278,15 +278,18 @@ Status who_am_i(AccessAdmin&, const Request& request, const Responder& responder
 
 // ---- the route table ----------------------------------------------------------------------------
 
-constexpr Parameter kAccessName[] = {{"name", In::kPath, "string", "Name of the user or token."}};
+constexpr Parameter kAccessName[] = {
+    {"name", ParameterIn::kPath, "string", "Name of the user or token."}};
 constexpr Parameter kListed[] = {
-    {"after", In::kQuery, "string", "The last name of the previous page."},
-    {"consistency", In::kQuery, "string", "linearizable (default), follower, bounded, eventual."},
-    {"bound", In::kQuery, "string", "With consistency=bounded: how stale the list may be."}};
+    {"after", ParameterIn::kQuery, "string", "The last name of the previous page."},
+    {"consistency", ParameterIn::kQuery, "string",
+     "linearizable (default), follower, bounded, eventual."},
+    {"bound", ParameterIn::kQuery, "string",
+     "With consistency=bounded: how stale the list may be."}};
 constexpr Parameter kRightsOver[] = {
-    {"service", In::kQuery, "string",
+    {"service", ParameterIn::kQuery, "string",
      "Also return the caller's rights in this service, in the field \"may\"."},
-    {"prefix", In::kQuery, "string",
+    {"prefix", ParameterIn::kQuery, "string",
      "Return the rights for names with this prefix. Default: all names."}};
 constexpr std::string_view kUserExample =
     R"({"password":"...","grants":[{"service":"kv","prefix":"app/","rights":["read","write"],)"
@@ -299,7 +302,7 @@ constexpr std::string_view kTokensExample =
     R"("expires_at_ms":1700000000000}],"more":false})";
 constexpr std::string_view kDone = "{}";
 
-constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
+constexpr RouteDefinition<AccessAdmin> kAccessRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/access/self",
       .group = "Access",
@@ -315,17 +318,17 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
       .summary = "List users and their rights, one page at a time.",
       .parameters = kListed,
       .answer_example = kUsersExample,
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      list<AccessKind::kUser>},
     {{.method = Method::kPut,
       .pattern = "/access/users/{name}",
       .group = "Access",
       .summary = "Create or change a user. Without a password, the old password is kept.",
       .parameters = kAccessName,
-      .body = Body::kJson,
+      .body = BodyKind::kJson,
       .body_example = kUserExample,
       .answer_example = kDone,
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      put_user},
     {{.method = Method::kDelete,
       .pattern = "/access/users/{name}",
@@ -333,7 +336,7 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
       .summary = "Remove a user. The user's requests are rejected from now on.",
       .parameters = kAccessName,
       .answer_example = kDone,
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      remove<AccessKind::kUser>},
     {{.method = Method::kGet,
       .pattern = "/access/tokens",
@@ -341,17 +344,17 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
       .summary = "List tokens and their rights, one page at a time. The secrets are not returned.",
       .parameters = kListed,
       .answer_example = kTokensExample,
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      list<AccessKind::kToken>},
     {{.method = Method::kPost,
       .pattern = "/access/tokens",
       .group = "Access",
       .summary = "Create an API token. It is returned only once, in this response. Clients send it "
                  "in the header 'Authorization: Bearer TOKEN'.",
-      .body = Body::kJson,
+      .body = BodyKind::kJson,
       .body_example = R"({"name":"ci","ttl":"30d","grants":[{"rights":["read"]}]})",
       .answer_example = R"({"token":"qt_ci_..."})",
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      create_token},
     {{.method = Method::kDelete,
       .pattern = "/access/tokens/{name}",
@@ -359,7 +362,7 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
       .summary = "Revoke a token.",
       .parameters = kAccessName,
       .answer_example = kDone,
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      remove<AccessKind::kToken>},
     {{.method = Method::kGet,
       .pattern = "/access/audit",
@@ -367,7 +370,7 @@ constexpr RouteRow<AccessAdmin> kAccessRoutes[] = {
       .summary = "Show the line count and the latest chain hash of this node's audit log. Store "
                  "the hash elsewhere to detect a truncation later.",
       .answer_example = R"({"on":true,"lines":12,"chain":"9f86d0..."})",
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      audit_head},
 };
 

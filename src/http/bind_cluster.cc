@@ -138,7 +138,7 @@ Status get_metrics(Admin& admin, const Request&, const Responder& responder) {
   return Status::success();
 }
 
-void put_histogram(const Histogram& histogram, Unit unit, JsonWriter& json) {
+void put_histogram(const Histogram& histogram, HistogramUnit unit, JsonWriter& json) {
   json.begin_object().field("count", histogram.count());
   json.key("sum").raw(Metrics::shown(histogram.sum(), unit));
   json.key("p50").raw(Metrics::shown(histogram.quantile(500'000), unit));
@@ -181,7 +181,7 @@ Status get_metrics_json(Admin& admin, const Request&, const Responder& responder
 // ---- changes to the cluster ---------------------------------------------------------------------
 
 Admin::Done answer_with(const Responder& responder) {
-  return [responder](Result<Changed> changed) {
+  return [responder](Result<PlannedMoves> changed) {
     if (!changed.ok()) {
       responder.fail(changed.status());
       return;
@@ -242,7 +242,7 @@ Status check_addresses(const NodeRequest& node) {
 }
 
 Status read_node(const Request& request, NodeRequest& node) {
-  Reading read;
+  FirstError read;
   const boost::json::object body =
       read(read_body(request, {"id", "raft", "http", "resp", "weight"}));
   const auto raft = read(text_field(body, "raft"));
@@ -273,7 +273,7 @@ Status add_node(Admin& admin, const Request& request, const Responder& responder
 }
 
 Status remove_node(Admin& admin, const Request& request, const Responder& responder) {
-  Reading read;
+  FirstError read;
   const NodeId node = read(node_in_path(request));
   const bool force = read(read_flag(request, "force"));
   RETURN_IF_ERROR(read.status());
@@ -282,7 +282,7 @@ Status remove_node(Admin& admin, const Request& request, const Responder& respon
 }
 
 Status replace_node(Admin& admin, const Request& request, const Responder& responder) {
-  Reading read;
+  FirstError read;
   const NodeId source = read(node_in_path(request));
   const boost::json::object body = read(read_body(request, {"with"}));
   const NodeId target = read(node_field(body, "with"));
@@ -292,7 +292,7 @@ Status replace_node(Admin& admin, const Request& request, const Responder& respo
 }
 
 Status transfer(Admin& admin, const Request& request, const Responder& responder) {
-  Reading read;
+  FirstError read;
   const boost::json::object body = read(read_body(request, {"group", "to"}));
   // A missing field defaults to an out-of-range number, so that the range check below rejects it
   // too.
@@ -310,7 +310,7 @@ Status transfer(Admin& admin, const Request& request, const Responder& responder
   Admin::Done answer = answer_with(responder);
   admin.transfer_leadership(
       group, target,
-      [responder, leader, answer = std::move(answer)](Result<Changed> changed) mutable {
+      [responder, leader, answer = std::move(answer)](Result<PlannedMoves> changed) mutable {
         if (changed.ok() || changed.status().code() != Code::kNotLeader) {
           answer(std::move(changed));
           return;
@@ -334,7 +334,7 @@ Status rebalance(Admin& admin, const Request&, const Responder& responder) {
 }
 
 Status finalize_upgrade(Admin& admin, const Request&, const Responder& responder) {
-  admin.finalize_upgrade([&admin, responder](Result<Changed> changed) {
+  admin.finalize_upgrade([&admin, responder](Result<PlannedMoves> changed) {
     if (!changed.ok()) {
       return responder.fail(changed.status());
     }
@@ -346,7 +346,7 @@ Status finalize_upgrade(Admin& admin, const Request&, const Responder& responder
 }
 
 Status set_replication(Admin& admin, const Request& request, const Responder& responder) {
-  Reading read;
+  FirstError read;
   const boost::json::object body = read(read_body(request, {"replicas"}));
   const uint64_t replicas = read(number_field(body, "replicas")).value_or(0);
   RETURN_IF_ERROR(read.status());
@@ -376,16 +376,16 @@ Status set_leader_zones(Admin& admin, const Request& request, const Responder& r
 
 // ---- the route table ----------------------------------------------------------------------------
 
-constexpr Parameter kIdParameters[] = {{"id", In::kPath, "integer", "The node's number."}};
+constexpr Parameter kIdParameters[] = {{"id", ParameterIn::kPath, "integer", "The node's number."}};
 constexpr Parameter kRemoveParameters[] = {
-    {"id", In::kPath, "integer", "The node's number."},
-    {"force", In::kQuery, "boolean",
+    {"id", ParameterIn::kPath, "integer", "The node's number."},
+    {"force", ParameterIn::kQuery, "boolean",
      "Remove the node at once, without moving its replicas first. Use this for a machine that will "
      "not come back."}};
 constexpr std::string_view kChangedExample =
     R"({"node":4,"replicas_to_move":9,"leaders_to_move":3,"generation":17})";
 
-constexpr RouteRow<Admin> kClusterRoutes[] = {
+constexpr RouteDefinition<Admin> kClusterRoutes[] = {
     {{.method = Method::kGet,
       .pattern = "/cluster/status",
       .group = "Cluster",
@@ -399,7 +399,7 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
       .summary = "Liveness check for process supervisors. Returns 200 as long as the process is "
                  "responsive.",
       .answer_example = "ok",
-      .access = Access::kAnyone},
+      .access = RouteAccess::kAnyone},
      get_health,
      true},
     {{.method = Method::kGet,
@@ -409,7 +409,7 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
           "Readiness check for load balancers and rolling restarts. Returns 200 if this node has "
           "caught up and can serve linearizable requests, and otherwise 503 with the reason.",
       .answer_example = "ready",
-      .access = Access::kAnyone},
+      .access = RouteAccess::kAnyone},
      get_ready,
      true},
     {{.method = Method::kGet,
@@ -432,10 +432,10 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
       .pattern = "/cluster/nodes",
       .group = "Cluster",
       .summary = "Add a node. It gets its share of replicas once it is up and has caught up.",
-      .body = Body::kJson,
+      .body = BodyKind::kJson,
       .body_example = R"({"raft":"10.0.0.4:9004","http":"10.0.0.4:8004"})",
       .answer_example = kChangedExample,
-      .access = Access::kAdmin,
+      .access = RouteAccess::kAdmin,
       .body_more = R"({"id":4,"resp":"10.0.0.4:7004","weight":100})"},
      add_node},
     {{.method = Method::kDelete,
@@ -444,33 +444,33 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
       .summary = "Move a node's replicas away, then remove it.",
       .parameters = kRemoveParameters,
       .answer_example = kChangedExample,
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      remove_node},
     {{.method = Method::kPost,
       .pattern = "/cluster/nodes/{id}/replace",
       .group = "Cluster",
       .summary = "Move all replicas of a node to another node, then remove the old node.",
       .parameters = kIdParameters,
-      .body = Body::kJson,
+      .body = BodyKind::kJson,
       .body_example = R"({"with":4})",
       .answer_example = kChangedExample,
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      replace_node},
     {{.method = Method::kPost,
       .pattern = "/cluster/transfer",
       .group = "Cluster",
       .summary = "Transfer the leadership of a group to another of its voters.",
-      .body = Body::kJson,
+      .body = BodyKind::kJson,
       .body_example = R"({"group":3,"to":2})",
       .answer_example = kChangedExample,
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      transfer},
     {{.method = Method::kPost,
       .pattern = "/cluster/rebalance",
       .group = "Cluster",
       .summary = "Rebalance replicas and leaders.",
       .answer_example = kChangedExample,
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      rebalance},
     {{.method = Method::kPost,
       .pattern = "/cluster/upgrade/finalize",
@@ -478,7 +478,7 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
       .summary = "Finalize a rolling upgrade: enable the new release's features once all nodes run "
                  "it. Afterwards no node can go back to an older release.",
       .answer_example = R"({"format_level":1})",
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      finalize_upgrade},
     {{.method = Method::kPost,
       .pattern = "/cluster/backups",
@@ -486,27 +486,27 @@ constexpr RouteRow<Admin> kClusterRoutes[] = {
       .summary = "Record that a backup has just completed. This sets the metric "
                  "quorate_backup_completed_seconds.",
       .answer_example = "{}",
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      note_backup},
     {{.method = Method::kPost,
       .pattern = "/cluster/replication",
       .group = "Cluster",
       .summary = "Set the number of replicas of each group. A cluster with fewer nodes keeps fewer "
                  "replicas.",
-      .body = Body::kJson,
+      .body = BodyKind::kJson,
       .body_example = R"({"replicas":5})",
       .answer_example = kChangedExample,
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      set_replication},
     {{.method = Method::kPost,
       .pattern = "/cluster/leaders",
       .group = "Cluster",
       .summary = "Set the preferred zones for leaders, in order of preference. An empty list means "
                  "no preference.",
-      .body = Body::kJson,
+      .body = BodyKind::kJson,
       .body_example = R"({"zones":[]})",
       .answer_example = kChangedExample,
-      .access = Access::kAdmin},
+      .access = RouteAccess::kAdmin},
      set_leader_zones},
 };
 

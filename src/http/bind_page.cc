@@ -43,26 +43,26 @@ std::string_view content_type_of(std::string_view name) {
 struct File {
   std::string_view type;
   std::string tag;
-  std::map<Coding, std::string> bodies;
+  std::map<ContentEncoding, std::string> bodies;
 };
 
 File file_of(std::string_view name, std::string bytes) {
   File file;
   file.type = content_type_of(name);
   file.tag = "\"" + std::to_string(hash64(bytes)) + "\"";
-  for (const Coding coding : {Coding::kGzip, Coding::kZstd}) {
+  for (const ContentEncoding coding : {ContentEncoding::kGzip, ContentEncoding::kZstd}) {
     std::string packed;
     if (pack(coding, bytes, packed)) {
       file.bodies[coding] = std::move(packed);
     }
   }
-  file.bodies[Coding::kIdentity] = std::move(bytes);
+  file.bodies[ContentEncoding::kIdentity] = std::move(bytes);
   return file;
 }
 
-class Files {
+class AssetFiles {
  public:
-  explicit Files(std::string directory) : directory_(std::move(directory)) {
+  explicit AssetFiles(std::string directory) : directory_(std::move(directory)) {
     for (const Asset& asset : assets()) {
       if (!content_type_of(asset.name).empty()) {
         files_.emplace(asset.name, file_of(asset.name, std::string(asset.bytes)));
@@ -115,9 +115,9 @@ void send(const File* file, std::string_view caching, const Request& request,
   }
   auto body = file->bodies.find(choose_coding(request.header("Accept-Encoding").value_or("")));
   if (body == file->bodies.end()) {
-    body = file->bodies.find(Coding::kIdentity);
+    body = file->bodies.find(ContentEncoding::kIdentity);
   }
-  if (body->first != Coding::kIdentity) {
+  if (body->first != ContentEncoding::kIdentity) {
     response.headers.emplace_back("Content-Encoding", name_of(body->first));
   }
   response.is_encoded = true;
@@ -127,34 +127,34 @@ void send(const File* file, std::string_view caching, const Request& request,
 
 constexpr std::string_view kGroup = "Console";
 constexpr Parameter kView[] = {
-    {"view", In::kPath, "string", "Name of the view; only the browser interprets it."}};
-constexpr Parameter kName[] = {{"name", In::kPath, "string", "Name of the file."}};
-constexpr RouteText kPages[] = {{.method = Method::kGet,
-                                 .pattern = "/",
-                                 .group = kGroup,
-                                 .summary = "The web console, which shows the cluster.",
-                                 .answer_example = "<!doctype html>",
-                                 .access = Access::kAnyone},
-                                {.method = Method::kGet,
-                                 .pattern = "/ui/{view...}",
-                                 .group = kGroup,
-                                 .summary = "A view of the web console.",
-                                 .parameters = kView,
-                                 .answer_example = "<!doctype html>",
-                                 .access = Access::kAnyone}};
-constexpr RouteText kAsset = {.method = Method::kGet,
-                              .pattern = "/ui/assets/{name}",
-                              .group = kGroup,
-                              .summary = "The scripts, styles and fonts of the web console.",
-                              .parameters = kName,
-                              .answer_example = "import",
-                              .access = Access::kAnyone};
+    {"view", ParameterIn::kPath, "string", "Name of the view; only the browser interprets it."}};
+constexpr Parameter kName[] = {{"name", ParameterIn::kPath, "string", "Name of the file."}};
+constexpr RouteDoc kPages[] = {{.method = Method::kGet,
+                                .pattern = "/",
+                                .group = kGroup,
+                                .summary = "The web console, which shows the cluster.",
+                                .answer_example = "<!doctype html>",
+                                .access = RouteAccess::kAnyone},
+                               {.method = Method::kGet,
+                                .pattern = "/ui/{view...}",
+                                .group = kGroup,
+                                .summary = "A view of the web console.",
+                                .parameters = kView,
+                                .answer_example = "<!doctype html>",
+                                .access = RouteAccess::kAnyone}};
+constexpr RouteDoc kAsset = {.method = Method::kGet,
+                             .pattern = "/ui/assets/{name}",
+                             .group = kGroup,
+                             .summary = "The scripts, styles and fonts of the web console.",
+                             .parameters = kName,
+                             .answer_example = "import",
+                             .access = RouteAccess::kAnyone};
 
 }  // namespace
 
 void bind_page(Router& router, const std::string& directory) {
-  const auto files = std::make_shared<Files>(directory);
-  for (const RouteText& text : kPages) {
+  const auto files = std::make_shared<AssetFiles>(directory);
+  for (const RouteDoc& text : kPages) {
     router.add(text, [files](const Request& request, const Responder& responder) {
       send(files->find(std::string(kPage)), "no-cache", request, responder);
     });

@@ -76,7 +76,8 @@ TEST_F(BindPageTest, a_file_is_sent_in_the_encoding_that_the_browser_prefers) {
   ASSERT_NE(script, assets().end());
   const std::string path = "/ui/assets/" + std::string(script->name);
   EXPECT_EQ(get(path).body, script->bytes);
-  for (const auto& [name, coding] : {std::pair("gzip", Coding::kGzip), {"zstd", Coding::kZstd}}) {
+  for (const auto& [name, coding] :
+       {std::pair("gzip", ContentEncoding::kGzip), {"zstd", ContentEncoding::kZstd}}) {
     const Response packed = get(path, {{"Accept-Encoding", name}});
     EXPECT_EQ(header(packed, "Content-Encoding"), name);
     EXPECT_TRUE(packed.is_encoded);

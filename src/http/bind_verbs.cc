@@ -23,18 +23,19 @@ constexpr verb::Rule kWaitRule = {.text =
                                       "How long to wait if there is no result yet, such as 20s."};
 constexpr verb::Field kWait = {.name = "wait", .rule = kWaitRule};
 
-constexpr Parameter kFenceParameter = {"fence", In::kQuery, "string",
+constexpr Parameter kFenceParameter = {"fence", ParameterIn::kQuery, "string",
                                        "LOCK=TOKEN: reject the write if a later holder of the lock "
                                        "has written here. Alternative: the header Quorate-Fence."};
-constexpr Parameter kDomainParameter = {"fence_domain", In::kQuery, "integer",
+constexpr Parameter kDomainParameter = {"fence_domain", ParameterIn::kQuery, "integer",
                                         "The domain of the lock in `fence` (default: 0)."};
 constexpr Parameter kConsistencyParameter = {
-    "consistency", In::kQuery, "string", "linearizable (default), follower, bounded, eventual."};
+    "consistency", ParameterIn::kQuery, "string",
+    "linearizable (default), follower, bounded, eventual."};
 constexpr Parameter kBoundParameter = {
-    "bound", In::kQuery, "string",
+    "bound", ParameterIn::kQuery, "string",
     "With consistency=bounded: how stale the response may be, such as 100ms."};
 
-// A generated route. Its RouteText points into these members, so the route's handler keeps this
+// A generated route. Its RouteDoc points into these members, so the route's handler keeps this
 // struct alive.
 struct Route {
   const verb::AnyApi& api;
@@ -71,16 +72,17 @@ void add_parameters(Route& route, const std::vector<FieldInfo>& fields) {
   std::string shown;
   for (const FieldInfo& field : fields) {
     if (route.http.names(field.name)) {
-      route.parameters.push_back({field.name, In::kPath, "string", field.rule->text});
+      route.parameters.push_back({field.name, ParameterIn::kPath, "string", field.rule->text});
     } else if (route.http.asks(field)) {
-      route.parameters.push_back({field.name, In::kQuery, schema_type_of(field), field.rule->text});
+      route.parameters.push_back(
+          {field.name, ParameterIn::kQuery, schema_type_of(field), field.rule->text});
     } else {
       shown += (shown.empty() ? "\"" : ",\"") + std::string(field.name) +
                "\":" + verb::example_of(field);
     }
   }
   if (route.verb.may_wait && !route.http.has_body()) {
-    route.parameters.push_back({kWait.name, In::kQuery, "string", kWaitRule.text});
+    route.parameters.push_back({kWait.name, ParameterIn::kQuery, "string", kWaitRule.text});
   } else if (route.verb.may_wait) {
     if (shown.empty()) {
       shown += R"("wait":"20s")";
@@ -110,8 +112,8 @@ void run(const Route& route, const Request& request, const Responder& responder)
     responder.fail(options.status());
     return;
   }
-  JsonSource source(request,
-                    route.http.has_body() ? JsonSource::In::kBody : JsonSource::In::kQuery);
+  JsonSource source(request, route.http.has_body() ? JsonSource::FieldLocation::kBody
+                                                   : JsonSource::FieldLocation::kQuery);
   if (route.verb.may_wait) {
     const Duration wait = source.duration(kWait).value_or(Duration());
     options->until = wait == Duration() ? Instant() : route.clock.now() + wait;
@@ -119,7 +121,7 @@ void run(const Route& route, const Request& request, const Responder& responder)
   const uint64_t call =
       route.api.call(route.verb, source, *options,
                      [responder, &clock = route.clock](const Result<verb::Printable>& answer,
-                                                       const state::Origin& origin) {
+                                                       const state::AnswerOrigin& origin) {
                        send_answer(answer, origin, clock.wall(), responder);
                      });
   // Cancel the call if the client disconnects while waiting. A call that can wait has a nonzero id.
@@ -137,17 +139,17 @@ void bind(std::shared_ptr<Route> route, Router& router) {
   route->answer = example_of_answer(route->verb);
   const verb::Verb& verb = route->verb.verb;
   route->summary.append(verb.text).append(verb.details.empty() ? "" : " ").append(verb.details);
-  const RouteText text = {.method = method_named(route->http.method),
-                          .pattern = route->http.pattern,
-                          .group = route->api.name().text,
-                          .summary = route->summary,
-                          .parameters = route->parameters,
-                          .body = route->body.empty() ? Body::kNone : Body::kJson,
-                          .body_example = route->body,
-                          .answer_example = route->answer,
-                          .waits = route->verb.may_wait || verb.waits,
-                          .administers = route->verb.administers(),
-                          .destroys = route->verb.destroys()};
+  const RouteDoc text = {.method = method_named(route->http.method),
+                         .pattern = route->http.pattern,
+                         .group = route->api.name().text,
+                         .summary = route->summary,
+                         .parameters = route->parameters,
+                         .body = route->body.empty() ? BodyKind::kNone : BodyKind::kJson,
+                         .body_example = route->body,
+                         .answer_example = route->answer,
+                         .waits = route->verb.may_wait || verb.waits,
+                         .administers = route->verb.administers(),
+                         .destroys = route->verb.destroys()};
   router.add(text, [route, text](const Request& request, const Responder& responder) {
     const Status status = check_query(request, text.parameters);
     if (status.ok()) {
@@ -197,8 +199,8 @@ Result<verb::CallOptions> read_options(const Request& request, const VerbInfo& v
   return options;
 }
 
-void send_answer(const Result<verb::Printable>& answer, const state::Origin& origin, Stamp now,
-                 const Responder& responder) {
+void send_answer(const Result<verb::Printable>& answer, const state::AnswerOrigin& origin,
+                 Stamp now, const Responder& responder) {
   if (!answer.ok()) {
     fail_from(responder, answer.status(), origin);
     return;

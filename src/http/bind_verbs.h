@@ -31,9 +31,10 @@ namespace quorate::http {
 // The documentation of two common parameters: the timeout of every call, and the idempotency key of
 // every write.
 inline constexpr Parameter kTimeoutParameter = {
-    "timeout", In::kQuery, "string", "Time limit for the request, such as 2s. Default: 10s."};
+    "timeout", ParameterIn::kQuery, "string",
+    "Time limit for the request, such as 2s. Default: 10s."};
 inline constexpr Parameter kKeyParameter = {
-    "Idempotency-Key", In::kHeader, "string",
+    "Idempotency-Key", ParameterIn::kHeader, "string",
     "Makes retries safe: a write with the same key is executed once, and gets the same response."};
 
 // The api and the clock must outlive the router.
@@ -45,11 +46,11 @@ void bind_verbs(const verb::AnyApi& api, const env::Clock& clock, Router& router
                                                      const verb::VerbInfo& verb);
 // send_answer() sends `answer`, or its error, as a JSON response. sender_of() wraps send_answer()
 // in a completion callback that can be passed to a service's typed Api.
-void send_answer(const Result<verb::Printable>& answer, const state::Origin& origin, Stamp now,
-                 const Responder& responder);
+void send_answer(const Result<verb::Printable>& answer, const state::AnswerOrigin& origin,
+                 Stamp now, const Responder& responder);
 template <class Answer>
 [[nodiscard]] auto sender_of(const Responder& responder, const env::Clock& clock) {
-  return [responder, &clock](const Result<Answer>& answer, const state::Origin& origin) {
+  return [responder, &clock](const Result<Answer>& answer, const state::AnswerOrigin& origin) {
     if (answer.ok()) {
       send_answer(verb::Printable(*answer), origin, clock.wall(), responder);
     } else {
@@ -64,7 +65,7 @@ void give_up_if_gone(const verb::AnyApi& api, uint64_t call, const Responder& re
 [[nodiscard]] std::string example_of_answer(const verb::VerbInfo& verb);
 
 // The objects that the hand-written routes of a service need. All must outlive the router.
-struct ServiceParts {
+struct ServiceDependencies {
   std::span<const verb::AnyApi> services;
   const env::Clock& clock;
   env::Timer& timer;

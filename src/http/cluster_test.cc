@@ -42,7 +42,7 @@ class RecordingAdmin final : public Admin {
   [[nodiscard]] std::string leader_http(GroupId) override { return "leader:1"; }
   void add_node(const NodeRequest& node, Done done) override {
     said = "add " + node.raft_address + " " + std::to_string(node.weight);
-    done(Changed{.node = NodeId(4), .replicas_to_move = 9});
+    done(PlannedMoves{.node = NodeId(4), .replicas_to_move = 9});
   }
   void remove_node(NodeId node, bool force, Done done) override {
     said = "remove " + std::to_string(node.value()) + (force ? " now" : "");
@@ -50,28 +50,28 @@ class RecordingAdmin final : public Admin {
   }
   void replace_node(NodeId source, NodeId target, Done done) override {
     said = "replace " + std::to_string(source.value()) + " " + std::to_string(target.value());
-    done(Changed());
+    done(PlannedMoves());
   }
   void transfer_leadership(GroupId group, NodeId target, Done done) override {
     said = "transfer " + std::to_string(group.value()) + " " + std::to_string(target.value());
-    done(Changed());
+    done(PlannedMoves());
   }
   void note_backup() override {}
   void rebalance(Done done) override {
     said = "rebalance";
-    done(Changed());
+    done(PlannedMoves());
   }
   void set_replication(uint32_t replicas, Done done) override {
     said = "replicas " + std::to_string(replicas);
-    done(Changed());
+    done(PlannedMoves());
   }
   void finalize_upgrade(Done done) override {
     said = "finalize";
-    done(Changed());
+    done(PlannedMoves());
   }
   void set_leader_zones(std::vector<std::string> zones, Done done) override {
     said = "leaders " + std::to_string(zones.size());
-    done(Changed());
+    done(PlannedMoves());
   }
 
   std::string said;
@@ -153,7 +153,7 @@ TEST(cluster, the_status_routes_return_the_data_of_the_admin_interface) {
             "# HELP up It is.\n# TYPE up gauge\nup 1\n");
   admin.counted.counter("zero_total", "Nothing.");
   admin.counted.counter("asked_total", "Asked.", {{"verb", "a\"b"}}).add(7);
-  admin.counted.histogram("lag_seconds", "Lag.", Unit::kNanos).record(500'000'000);
+  admin.counted.histogram("lag_seconds", "Lag.", HistogramUnit::kNanos).record(500'000'000);
   EXPECT_EQ(ask(router, Method::kGet, "/cluster/metrics").body,
             "{\"node\":2,\"metrics\":{\"asked_total{verb=\\\"a\\\\\\\"b\\\"}\":7,"
             "\"lag_seconds\":{\"count\":1,\"sum\":0.5,\"p50\":0.5,\"p99\":0.5,\"p999\":0.5,"
@@ -194,7 +194,7 @@ TEST(docs, the_generated_documents_name_every_route) {
                     ->value()
                     .as_object()
                     .contains("schema"));
-    if (route.text.body == Body::kJson) {
+    if (route.text.body == BodyKind::kJson) {
       EXPECT_FALSE(operation.at("requestBody")
                        .at("content")
                        .at("application/json")

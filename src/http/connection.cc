@@ -39,7 +39,7 @@ std::string allow_of(const std::vector<Method>& methods) {
 }
 
 // True if the path has an empty segment, as in "/v1/kv/" and "/v1/locks//acquire".
-bool has_gap(const Target& target) {
+bool has_gap(const RequestTarget& target) {
   return std::any_of(target.segments.begin(), target.segments.end(),
                      [](std::string_view segment) { return segment.empty(); });
 }
@@ -86,7 +86,7 @@ Status check_cluster(const Request& request, const ServerOptions& options) {
 
 }  // namespace
 
-Connection::Connection(std::shared_ptr<Server::Shared> shared,
+Connection::Connection(std::shared_ptr<Server::SharedState> shared,
                        std::unique_ptr<listener::Stream> stream, Origin origin)
     : listener::Connection(shared, std::move(stream), origin), shared_(std::move(shared)) {}
 
@@ -97,15 +97,15 @@ void Connection::enter(State state, Duration allowed) {
 
 void Connection::on_open() { enter(State::kIdle, shared_->options.idle_timeout); }
 
-void Connection::refuse(Refusal why) {
+void Connection::refuse(RejectReason why) {
   switch (why) {
-    case Refusal::kTlsExpected:
+    case RejectReason::kTlsExpected:
       return fail(400, Code::kInvalidArgument,
                   "this port speaks TLS: use https:// (quorate: --tls-authority FILE)");
-    case Refusal::kTooManyConnections:
+    case RejectReason::kTooManyConnections:
       return fail(503, Code::kResourceExhausted,
                   "this node has too many connections; try another node, or try later");
-    case Refusal::kTooMuchInput: return fail(503, Code::kResourceExhausted, kFull);
+    case RejectReason::kTooMuchInput: return fail(503, Code::kResourceExhausted, kFull);
   }
 }
 
@@ -250,7 +250,7 @@ void Connection::dispatch() {
     return;
   }
   if (exchange->is_long_work()) {
-    shared_->queue_work(Server::Shared::kLargeBodies,
+    shared_->queue_work(Server::SharedState::kLargeBodies,
                         [self = self(), exchange] { self->route(exchange); });
   } else {
     route(exchange);
@@ -260,7 +260,7 @@ void Connection::dispatch() {
 void Connection::route(const std::shared_ptr<LiveExchange>& exchange) {
   const Request& request = exchange->request();
   const auto path = [&] { return std::string(request.target.substr(0, request.target.find('?'))); };
-  std::optional<Target> target = parse_target(request.target);
+  std::optional<RequestTarget> target = parse_target(request.target);
   if (!target && !(request.method == Method::kOptions && request.target == "*")) {
     exchange->send(
         error_response(Status(Code::kInvalidArgument, "cannot parse the request target")));
@@ -302,7 +302,7 @@ void Connection::route(const std::shared_ptr<LiveExchange>& exchange) {
   } else {
     Router::Route* found = match.route;
     exchange->set_match(found, std::move(*target), std::move(match));
-    if (found->text.access == Access::kAnyone) {
+    if (found->text.access == RouteAccess::kAnyone) {
       handle(shared_, exchange);
     } else {
       enter_gate(exchange);
@@ -313,16 +313,17 @@ void Connection::route(const std::shared_ptr<LiveExchange>& exchange) {
 // Runs the handler, unless the body must first be decompressed in further steps. Each of them may
 // wait in a queue for long, and so begins with a new admission. A handler thus always runs right
 // after the rights of its caller were checked, and no body is decompressed for a stranger.
-void Connection::handle(const std::weak_ptr<Server::Shared>& server,
+void Connection::handle(const std::weak_ptr<Server::SharedState>& server,
                         const std::shared_ptr<LiveExchange>& exchange) {
-  const std::shared_ptr<Server::Shared> shared = server.lock();
+  const std::shared_ptr<Server::SharedState> shared = server.lock();
   if (shared == nullptr) {
     return;
   }
   const std::optional<Status> decoded = exchange->decode_body(shared->options.body_bytes_max);
   if (!decoded.has_value()) {
     const auto resume = exchange->request().caller != nullptr ? admit : handle;
-    shared->queue_work(Server::Shared::kLargeBodies, std::bind_front(resume, server, exchange));
+    shared->queue_work(Server::SharedState::kLargeBodies,
+                       std::bind_front(resume, server, exchange));
   } else if (!decoded->ok()) {
     exchange->send(decoding_error(*decoded));
   } else if (const Status once = check_once_each(exchange->request()); !once.ok()) {
@@ -335,7 +336,7 @@ void Connection::handle(const std::weak_ptr<Server::Shared>& server,
   }
 }
 
-Connection::Room Connection::plan_room() {
+Connection::InputBufferSizes Connection::plan_room() {
   size_t wanted = kInputBytesSmallBody;
   if (!is(State::kBody)) {
     wanted = kInputBytesIdle;

@@ -25,7 +25,7 @@ class Connection final : public listener::Connection {
  public:
   using Message = boost::beast::http::request<boost::beast::http::string_body>;
 
-  Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<listener::Stream> stream,
+  Connection(std::shared_ptr<Server::SharedState> shared, std::unique_ptr<listener::Stream> stream,
              Origin origin);
 
   // ---- for LiveExchange and LiveStream ------------------------------------------------------
@@ -39,7 +39,7 @@ class Connection final : public listener::Connection {
  private:
   using Parser = boost::beast::http::request_parser<boost::beast::http::string_body>;
   enum class State : uint8_t { kIdle, kHead, kAdmitting, kBody, kHandling, kStreaming };
-  enum class Length : uint8_t { kKnown, kChunked, kUntilClose };
+  enum class BodyFraming : uint8_t { kKnown, kChunked, kUntilClose };
 
   [[nodiscard]] std::shared_ptr<Connection> self() {
     return std::static_pointer_cast<Connection>(shared_from_this());
@@ -48,7 +48,7 @@ class Connection final : public listener::Connection {
   void enter(State state, Duration allowed);
 
   void on_open() override;
-  void refuse(Refusal why) override;
+  void refuse(RejectReason why) override;
   [[nodiscard]] bool may_take() const override;
   [[nodiscard]] bool take_next() override;
   [[nodiscard]] bool wants_input() const override;
@@ -57,7 +57,7 @@ class Connection final : public listener::Connection {
   void check_time(Instant now) override;
   void on_drain() override;
   void on_closed() override { tell_gone(); }
-  [[nodiscard]] Room plan_room() override;
+  [[nodiscard]] InputBufferSizes plan_room() override;
   [[nodiscard]] size_t request_bytes() const override { return taken_bytes_; }
 
   [[nodiscard]] bool parse();
@@ -70,9 +70,9 @@ class Connection final : public listener::Connection {
   void route(const std::shared_ptr<LiveExchange>& exchange);
   // admit() and handle() are static because a request (an exchange) may outlive its connection, and
   // even the server.
-  static void admit(const std::weak_ptr<Server::Shared>& server,
+  static void admit(const std::weak_ptr<Server::SharedState>& server,
                     const std::shared_ptr<LiveExchange>& exchange);
-  static void handle(const std::weak_ptr<Server::Shared>& server,
+  static void handle(const std::weak_ptr<Server::SharedState>& server,
                      const std::shared_ptr<LiveExchange>& exchange);
 
   // These check the sender of a request, and are defined in admission.cc.
@@ -83,18 +83,18 @@ class Connection final : public listener::Connection {
   void recheck_rights(Instant now);
   void end_recheck(LiveExchange& exchange, const Result<CallerRef>& checked);
   void turn_away(const Status& status);
-  static void note_if_destructive(listener::Gate* gate, const LiveExchange& exchange);
+  static void note_if_destructive(listener::Authenticator* gate, const LiveExchange& exchange);
   void note(const LiveExchange& exchange, int status);
 
   void tell_gone();
   [[nodiscard]] size_t room_max() const;
-  void append_head(const Response& response, bool keep_alive, Length length);
+  void append_head(const Response& response, bool keep_alive, BodyFraming length);
   void append_chunk(std::string_view bytes);
   void end_answer(bool keep_alive);
   void fail(int status, Code code, std::string text);
   void fail(Response response);
 
-  std::shared_ptr<Server::Shared> shared_;
+  std::shared_ptr<Server::SharedState> shared_;
   State state_ = State::kIdle;
   std::optional<Parser> parser_;
   size_t taken_bytes_ = 0;  // the bytes of the current request that the parser has consumed

@@ -13,11 +13,11 @@
 namespace quorate::http {
 namespace {
 
-std::string_view place_of(In in) {
+std::string_view place_of(ParameterIn in) {
   switch (in) {
-    case In::kPath: return "path";
-    case In::kQuery: return "query";
-    case In::kHeader: return "header";
+    case ParameterIn::kPath: return "path";
+    case ParameterIn::kQuery: return "query";
+    case ParameterIn::kHeader: return "header";
   }
   return "query";
 }
@@ -49,12 +49,12 @@ constexpr std::string_view kNotNegative = R"("minimum":0)";
 
 // Extra constraints, such as a minimum, for the OpenAPI schema of a request field. The constraints
 // are looked up by field name, because a name has the same meaning in all routes.
-struct Bound {
+struct SchemaConstraint {
   std::string_view name;
   std::string_view type;
   std::string_view keywords;  // JSON Schema keywords, without the enclosing braces
 };
-constexpr Bound kBounds[] = {
+constexpr SchemaConstraint kBounds[] = {
     {"consistency", "string", R"("enum":["linearizable","follower","bounded","eventual"])"},
     {"when", "string", R"("enum":["always","if_forever","if_ending","if_later","if_sooner"])"},
     {"format", "string", R"("enum":["lines","events"])"},
@@ -77,9 +77,9 @@ constexpr Bound kBounds[] = {
 };
 
 void write_bounds(std::string_view name, std::string_view type, JsonWriter& json) {
-  const auto* const bound =
-      std::find_if(std::begin(kBounds), std::end(kBounds),
-                   [&](const Bound& each) { return each.name == name && each.type == type; });
+  const auto* const bound = std::find_if(
+      std::begin(kBounds), std::end(kBounds),
+      [&](const SchemaConstraint& each) { return each.name == name && each.type == type; });
   std::string_view keywords;
   if (bound != std::end(kBounds)) {
     keywords = bound->keywords;
@@ -92,11 +92,11 @@ void write_bounds(std::string_view name, std::string_view type, JsonWriter& json
   }
 }
 
-void write_parameters(const RouteText& text, JsonWriter& json) {
+void write_parameters(const RouteDoc& text, JsonWriter& json) {
   json.key("parameters").begin_array();
   for (const Parameter& parameter : text.parameters) {
     json.begin_object().field("name", parameter.name).field("in", place_of(parameter.in));
-    json.field("required", parameter.in == In::kPath).field("description", parameter.text);
+    json.field("required", parameter.in == ParameterIn::kPath).field("description", parameter.text);
     json.key("schema").begin_object().field("type", parameter.type);
     write_bounds(parameter.name, parameter.type, json);
     json.end_object().end_object();
@@ -118,17 +118,17 @@ std::string_view type_of(const boost::json::value& example) {
   return "";
 }
 
-struct Shape {
+struct SchemaOptions {
   bool is_answer = false;
   bool may_be_null = false;
   std::string_view name = {};  // the field's name; empty for the root and for a list item
 };
 
-void write_schema(const boost::json::value& example, Shape shape, JsonWriter& json);
+void write_schema(const boost::json::value& example, SchemaOptions shape, JsonWriter& json);
 
 // Derives the schema of a list's elements from an example list. If the example mixes types, the
 // schema allows any type. If the example contains a null, the schema allows null elements.
-void write_items(boost::json::array list, Shape shape, JsonWriter& json) {
+void write_items(boost::json::array list, SchemaOptions shape, JsonWriter& json) {
   json.key("items");
   const size_t before = list.size();
   list.erase(std::remove_if(list.begin(), list.end(),
@@ -154,7 +154,7 @@ void write_items(boost::json::array list, Shape shape, JsonWriter& json) {
 // Derives a schema from an example. The examples only show the common case, so the schema is
 // lenient: no field is required, other fields are allowed, and each field of a response may be null
 // unless it is a list.
-void write_schema(const boost::json::value& example, Shape shape, JsonWriter& json) {
+void write_schema(const boost::json::value& example, SchemaOptions shape, JsonWriter& json) {
   const std::string_view type = type_of(example);
   const bool is_scalar = !example.is_object() && !example.is_array();
   const bool is_field = is_scalar || (example.is_object() && !shape.name.empty());
@@ -183,14 +183,14 @@ void write_schema(const boost::json::value& example, Shape shape, JsonWriter& js
   json.end_object();
 }
 
-struct Content {
+struct MediaTypeDoc {
   std::string_view type;
   std::string_view example;
   bool is_answer = false;
   std::string_view more = {};  // fields that add to or replace those of the example
 };
 
-void write_content(const Content& content, JsonWriter& json) {
+void write_content(const MediaTypeDoc& content, JsonWriter& json) {
   json.key(content.type).begin_object();
   json.key("schema");
   boost::json::value shape = parsed(content.example);
@@ -216,13 +216,13 @@ void write_content(const Content& content, JsonWriter& json) {
   json.end_object();
 }
 
-void write_operation(const RouteText& text, JsonWriter& json) {
+void write_operation(const RouteDoc& text, JsonWriter& json) {
   json.key(lower_case(name_of(text.method))).begin_object();
   json.field("summary", text.summary).key("tags").begin_array().text(text.group).end_array();
   write_parameters(text, json);
-  if (text.body != Body::kNone) {
+  if (text.body != BodyKind::kNone) {
     json.key("requestBody").begin_object().key("content").begin_object();
-    write_content({text.body == Body::kRaw ? "application/octet-stream" : "application/json",
+    write_content({text.body == BodyKind::kRaw ? "application/octet-stream" : "application/json",
                    text.body_example, false, text.body_more},
                   json);
     json.end_object().end_object();
@@ -342,11 +342,11 @@ std::string anchor_of(std::string_view text) {
   return anchor;
 }
 
-std::string title_of(const RouteText& text) {
+std::string title_of(const RouteDoc& text) {
   return std::string(name_of(text.method)) + " " + std::string(text.pattern);
 }
 
-std::string link_to(const RouteText& text) {
+std::string link_to(const RouteDoc& text) {
   std::string out = "<a href=\"#" + anchor_of(title_of(text)) + "\"><b class=m>";
   out.append(name_of(text.method)).append("</b> <code>").append(escape_html(text.pattern));
   return out + "</code></a>";
@@ -369,7 +369,7 @@ void write_contents(const Router& router, std::string& out) {
   out += "</ul><a href=\"#errors\"><b>Errors</b></a></nav>";
 }
 
-void write_route(const RouteText& text, std::string& out) {
+void write_route(const RouteDoc& text, std::string& out) {
   out.append("<section id=\"").append(anchor_of(title_of(text))).append("\">");
   out.append(link_to(text)).append("<p>").append(escape_html(text.summary)).append("</p>");
   if (!text.parameters.empty()) {
@@ -399,7 +399,7 @@ void write_route(const RouteText& text, std::string& out) {
 }  // namespace
 
 std::string openapi_document(const Router& router, std::string_view version) {
-  std::map<std::string, std::vector<const RouteText*>> by_path;
+  std::map<std::string, std::vector<const RouteDoc*>> by_path;
   for (const Router::Route& route : router.routes()) {
     by_path[plain_pattern(route.text.pattern)].push_back(&route.text);
   }
@@ -410,7 +410,7 @@ std::string openapi_document(const Router& router, std::string_view version) {
   json.key("paths").begin_object();
   for (const auto& [path, texts] : by_path) {
     json.key(path).begin_object();
-    for (const RouteText* text : texts) {
+    for (const RouteDoc* text : texts) {
       write_operation(*text, json);
     }
     json.end_object();
@@ -476,7 +476,7 @@ void bind_docs(Router& router, std::string_view version) {
               .group = "Documentation",
               .summary = "This API as an OpenAPI 3 document.",
               .answer_example = R"({"openapi":"3.0.3"})",
-              .access = Access::kAnyone},
+              .access = RouteAccess::kAnyone},
              [&router, text](const Request&, Responder responder) {
                responder.send({.body = openapi_document(router, text)});
              });
@@ -485,7 +485,7 @@ void bind_docs(Router& router, std::string_view version) {
               .group = "Documentation",
               .summary = "This page.",
               .answer_example = kPageExample,
-              .access = Access::kAnyone},
+              .access = RouteAccess::kAnyone},
              [&router, text](const Request&, Responder responder) {
                responder.send(
                    {.content_type = "text/html; charset=utf-8", .body = docs_page(router, text)});

@@ -111,29 +111,29 @@ bool zstd(std::string_view body, std::string& packed) {
 
 }  // namespace
 
-std::optional<Coding> coding_of(std::string_view content_encoding) {
+std::optional<ContentEncoding> coding_of(std::string_view content_encoding) {
   if (content_encoding.empty() || same_word(content_encoding, "identity")) {
-    return Coding::kIdentity;
+    return ContentEncoding::kIdentity;
   }
   if (same_word(content_encoding, "gzip") || same_word(content_encoding, "x-gzip")) {
-    return Coding::kGzip;
+    return ContentEncoding::kGzip;
   }
   if (!same_word(content_encoding, "zstd")) {
     return std::nullopt;
   }
-  return Coding::kZstd;
+  return ContentEncoding::kZstd;
 }
 
-std::string_view name_of(Coding coding) {
+std::string_view name_of(ContentEncoding coding) {
   switch (coding) {
-    case Coding::kIdentity: break;
-    case Coding::kGzip: return "gzip";
-    case Coding::kZstd: return "zstd";
+    case ContentEncoding::kIdentity: break;
+    case ContentEncoding::kGzip: return "gzip";
+    case ContentEncoding::kZstd: return "zstd";
   }
   return "identity";
 }
 
-Coding choose_coding(std::string_view accept_encoding) {
+ContentEncoding choose_coding(std::string_view accept_encoding) {
   constexpr int kUnsaid = -1;
   int gzip_weight = kUnsaid;
   int zstd_weight = kUnsaid;
@@ -145,13 +145,13 @@ Coding choose_coding(std::string_view accept_encoding) {
     const std::string_view name = trimmed(one.substr(0, mark));
     const int weight =
         mark == std::string_view::npos ? weight_of({}) : weight_of(one.substr(mark + 1));
-    std::optional<Coding> coding;
+    std::optional<ContentEncoding> coding;
     if (!name.empty()) {
       coding = coding_of(name);
     }
-    if (coding == Coding::kGzip) {
+    if (coding == ContentEncoding::kGzip) {
       gzip_weight = weight;
-    } else if (coding == Coding::kZstd) {
+    } else if (coding == ContentEncoding::kZstd) {
       zstd_weight = weight;
     } else if (name == "*") {
       any_weight = weight;
@@ -163,31 +163,31 @@ Coding choose_coding(std::string_view accept_encoding) {
     gzip_weight = any_weight;
   }
   if (zstd_weight > 0 && zstd_weight >= gzip_weight) {
-    return Coding::kZstd;
+    return ContentEncoding::kZstd;
   }
-  return gzip_weight > 0 ? Coding::kGzip : Coding::kIdentity;
+  return gzip_weight > 0 ? ContentEncoding::kGzip : ContentEncoding::kIdentity;
 }
 
-bool pack(Coding coding, std::string_view body, std::string& packed, size_t bytes_max) {
-  if (coding == Coding::kIdentity) {
+bool pack(ContentEncoding coding, std::string_view body, std::string& packed, size_t bytes_max) {
+  if (coding == ContentEncoding::kIdentity) {
     return false;
   }
   packed.resize(std::min(body.size() - body.size() / 8, bytes_max));
-  if (coding == Coding::kGzip) {
+  if (coding == ContentEncoding::kGzip) {
     return gzip(body, packed);
   }
   return zstd(body, packed);
 }
 
-class Unpacker::Decoder {
+class Decompressor::Decoder {
  public:
-  enum class Said { kMore, kPartEnds, kEnd, kBad };
+  enum class DecodeStatus { kMore, kPartEnds, kEnd, kBad };
   virtual ~Decoder() = default;
   // Writes at most `size` bytes, and sets `written`.
-  virtual Said next(char* out, size_t size, size_t& written) = 0;
+  virtual DecodeStatus next(char* out, size_t size, size_t& written) = 0;
 };
 
-class Unpacker::Inflater final : public Decoder {
+class Decompressor::Inflater final : public Decoder {
  public:
   explicit Inflater(std::string_view packed) {
     const int error = inflateInit2(&stream_, kGzipWindowBits);
@@ -197,50 +197,50 @@ class Unpacker::Inflater final : public Decoder {
   }
   ~Inflater() override { inflateEnd(&stream_); }
 
-  Said next(char* out, size_t size, size_t& written) override {
+  DecodeStatus next(char* out, size_t size, size_t& written) override {
     stream_.next_out = bytes_of(out);
     stream_.avail_out = static_cast<uInt>(size);
     const int said = inflate(&stream_, Z_NO_FLUSH);
     written = size - stream_.avail_out;
     if (said == Z_STREAM_END) {
       if (stream_.avail_in == 0) {
-        return Said::kEnd;
+        return DecodeStatus::kEnd;
       }
       if (inflateReset(&stream_) == Z_OK) {
-        return Said::kPartEnds;
+        return DecodeStatus::kPartEnds;
       }
-      return Said::kBad;
+      return DecodeStatus::kBad;
     }
     if (said == Z_OK && (stream_.avail_in > 0 || stream_.avail_out == 0)) {
-      return Said::kMore;
+      return DecodeStatus::kMore;
     }
-    return Said::kBad;
+    return DecodeStatus::kBad;
   }
 
  private:
   z_stream stream_ = {};
 };
 
-class Unpacker::Unzstd final : public Decoder {
+class Decompressor::ZstdDecoder final : public Decoder {
  public:
-  explicit Unzstd(std::string_view packed)
+  explicit ZstdDecoder(std::string_view packed)
       : context_(ZSTD_createDCtx()), in_{packed.data(), packed.size(), 0} {
     ASSERT(context_ != nullptr, "out of memory");
     (void)ZSTD_DCtx_setParameter(context_, ZSTD_d_windowLogMax, kZstdWindowBitsMax);
   }
-  ~Unzstd() override { ZSTD_freeDCtx(context_); }
+  ~ZstdDecoder() override { ZSTD_freeDCtx(context_); }
 
-  Said next(char* out, size_t size, size_t& written) override {
+  DecodeStatus next(char* out, size_t size, size_t& written) override {
     ZSTD_outBuffer room{out, size, 0};
     const size_t left = ZSTD_decompressStream(context_, &room, &in_);
     written = room.pos;
     if (left == 0) {
-      return in_.pos == in_.size ? Said::kEnd : Said::kPartEnds;
+      return in_.pos == in_.size ? DecodeStatus::kEnd : DecodeStatus::kPartEnds;
     }
     // The frame is truncated if all input is used, there was room for more output, and the frame
     // has not ended.
     const bool is_cut = in_.pos == in_.size && room.pos < room.size;
-    return ZSTD_isError(left) != 0 || is_cut ? Said::kBad : Said::kMore;
+    return ZSTD_isError(left) != 0 || is_cut ? DecodeStatus::kBad : DecodeStatus::kMore;
   }
 
  private:
@@ -248,48 +248,48 @@ class Unpacker::Unzstd final : public Decoder {
   ZSTD_inBuffer in_;
 };
 
-Unpacker::Unpacker(Coding coding, std::string_view packed, size_t bytes_max)
+Decompressor::Decompressor(ContentEncoding coding, std::string_view packed, size_t bytes_max)
     : bytes_max_(bytes_max) {
   ASSERT(packed.size() <= UINT_MAX && bytes_max < UINT_MAX);
-  if (coding == Coding::kGzip) {
+  if (coding == ContentEncoding::kGzip) {
     decoder_ = std::make_unique<Inflater>(packed);
-  } else if (coding == Coding::kZstd) {
-    decoder_ = std::make_unique<Unzstd>(packed);
+  } else if (coding == ContentEncoding::kZstd) {
+    decoder_ = std::make_unique<ZstdDecoder>(packed);
   } else {
     body_ = packed;
   }
 }
 
-Unpacker::~Unpacker() = default;
+Decompressor::~Decompressor() = default;
 
-bool Unpacker::step() {
+bool Decompressor::step() {
   for (size_t piece = 0; decoder_ != nullptr && piece < kPiecesAtOnce; ++piece) {
     const size_t before = body_.size();
     // Allow one byte more than the limit, to detect a body that exceeds it.
     body_.resize(std::min(before + kPieceBytes, bytes_max_ + 1));
     size_t written = 0;
-    const Decoder::Said said =
+    const Decoder::DecodeStatus said =
         decoder_->next(body_.data() + before, body_.size() - before, written);
     body_.resize(before + written);
-    if (said == Decoder::Said::kPartEnds) {
+    if (said == Decoder::DecodeStatus::kPartEnds) {
       ++parts_;
     }
     if (body_.size() > bytes_max_) {
       failure_ = too_large(bytes_max_);
     } else if (parts_ > kPartsMax) {
       failure_ = too_many_parts();
-    } else if (said == Decoder::Said::kBad) {
+    } else if (said == Decoder::DecodeStatus::kBad) {
       failure_ = Status(Code::kInvalidArgument,
                         "the body is truncated or does not match its Content-Encoding");
     }
-    if (!failure_.ok() || said == Decoder::Said::kEnd) {
+    if (!failure_.ok() || said == Decoder::DecodeStatus::kEnd) {
       decoder_ = nullptr;
     }
   }
   return decoder_ == nullptr;
 }
 
-Result<std::string> Unpacker::release_body() {
+Result<std::string> Decompressor::release_body() {
   ASSERT(decoder_ == nullptr);
   if (!failure_.ok()) {
     return failure_;
@@ -297,8 +297,8 @@ Result<std::string> Unpacker::release_body() {
   return std::move(body_);
 }
 
-Result<std::string> unpack(Coding coding, std::string_view packed, size_t bytes_max) {
-  Unpacker unpacker(coding, packed, bytes_max);
+Result<std::string> unpack(ContentEncoding coding, std::string_view packed, size_t bytes_max) {
+  Decompressor unpacker(coding, packed, bytes_max);
   while (!unpacker.step()) {
   }
   return unpacker.release_body();

@@ -18,30 +18,30 @@
 
 namespace quorate::http {
 
-enum class Coding { kIdentity, kGzip, kZstd };
+enum class ContentEncoding { kIdentity, kGzip, kZstd };
 
 // Parses Content-Encoding; returns nothing for an unknown coding.
-[[nodiscard]] std::optional<Coding> coding_of(std::string_view content_encoding);
-[[nodiscard]] std::string_view name_of(Coding coding);
+[[nodiscard]] std::optional<ContentEncoding> coding_of(std::string_view content_encoding);
+[[nodiscard]] std::string_view name_of(ContentEncoding coding);
 // The codings that requests may use, for the Accept-Encoding header of a response.
 inline constexpr std::string_view kCodingsTaken = "gzip, zstd";
 
 // Returns the coding with the highest weight in an Accept-Encoding header; zstd wins a tie. The
 // wildcard '*' is read as gzip if the header does not exclude gzip, since every client supports it.
-[[nodiscard]] Coding choose_coding(std::string_view accept_encoding);
+[[nodiscard]] ContentEncoding choose_coding(std::string_view accept_encoding);
 
 // Compresses `body` into `packed`. Returns true if the result is at least an eighth smaller and has
 // at most `bytes_max` bytes. After false, the contents of `packed` are unspecified.
-[[nodiscard]] bool pack(Coding coding, std::string_view body, std::string& packed,
+[[nodiscard]] bool pack(ContentEncoding coding, std::string_view body, std::string& packed,
                         size_t bytes_max = SIZE_MAX);
 
 // Decompresses a body, one megabyte per step, so that other requests can be served in between. The
 // input may consist of several gzip members or zstd frames, whose contents are concatenated.
-class Unpacker {
+class Decompressor {
  public:
   // REQUIRES: `packed` stays valid and unchanged until decompression has finished.
-  Unpacker(Coding coding, std::string_view packed, size_t bytes_max);
-  ~Unpacker();
+  Decompressor(ContentEncoding coding, std::string_view packed, size_t bytes_max);
+  ~Decompressor();
   // Decompresses the next piece. Returns true when the body is complete, or an error has occurred.
   [[nodiscard]] bool step();
   [[nodiscard]] size_t size() const { return body_.size(); }
@@ -52,7 +52,7 @@ class Unpacker {
  private:
   class Decoder;
   class Inflater;
-  class Unzstd;
+  class ZstdDecoder;
 
   std::unique_ptr<Decoder> decoder_;
   const size_t bytes_max_;
@@ -62,6 +62,7 @@ class Unpacker {
 };
 
 // Decompresses a whole body in one call.
-[[nodiscard]] Result<std::string> unpack(Coding coding, std::string_view packed, size_t bytes_max);
+[[nodiscard]] Result<std::string> unpack(ContentEncoding coding, std::string_view packed,
+                                         size_t bytes_max);
 
 }  // namespace quorate::http

@@ -11,38 +11,38 @@
 namespace quorate::http {
 namespace {
 
-constexpr Coding kPacked[] = {Coding::kGzip, Coding::kZstd};
+constexpr ContentEncoding kPacked[] = {ContentEncoding::kGzip, ContentEncoding::kZstd};
 
 TEST(content_coding, the_encoding_with_the_highest_preference_is_chosen) {
   struct Row {
     const char* header;
-    Coding coding;
+    ContentEncoding coding;
   };
   const Row rows[] = {
-      {"", Coding::kIdentity},
-      {"gzip", Coding::kGzip},
-      {"GZip", Coding::kGzip},
-      {"x-gzip", Coding::kGzip},
-      {"deflate, gzip;q=0.5, br", Coding::kGzip},
-      {"gzip;q=0", Coding::kIdentity},
-      {"gzip; q=0.000, *", Coding::kIdentity},
-      {"gzip;q=0.001", Coding::kGzip},
-      {"*", Coding::kGzip},
-      {"*;q=0", Coding::kIdentity},
-      {"br, *;q=0.1", Coding::kGzip},
-      {"identity", Coding::kIdentity},
-      {"gzipped", Coding::kIdentity},
-      {", ,", Coding::kIdentity},
-      {"zstd", Coding::kZstd},
-      {"gzip, deflate, br, zstd", Coding::kZstd},
-      {"ZSTD, gzip", Coding::kZstd},
-      {"gzip;q=1.0, zstd;q=0.9", Coding::kGzip},
-      {"gzip;q=0.25, zstd;q=0.251", Coding::kZstd},
-      {"zstd;q=0, gzip;q=0.1", Coding::kGzip},
-      {"zstd;q=0", Coding::kIdentity},
-      {"zstd, *;q=0.5", Coding::kZstd},
-      {"zstd;q=0.4, *;q=0.5", Coding::kGzip},
-      {"zstds", Coding::kIdentity},
+      {"", ContentEncoding::kIdentity},
+      {"gzip", ContentEncoding::kGzip},
+      {"GZip", ContentEncoding::kGzip},
+      {"x-gzip", ContentEncoding::kGzip},
+      {"deflate, gzip;q=0.5, br", ContentEncoding::kGzip},
+      {"gzip;q=0", ContentEncoding::kIdentity},
+      {"gzip; q=0.000, *", ContentEncoding::kIdentity},
+      {"gzip;q=0.001", ContentEncoding::kGzip},
+      {"*", ContentEncoding::kGzip},
+      {"*;q=0", ContentEncoding::kIdentity},
+      {"br, *;q=0.1", ContentEncoding::kGzip},
+      {"identity", ContentEncoding::kIdentity},
+      {"gzipped", ContentEncoding::kIdentity},
+      {", ,", ContentEncoding::kIdentity},
+      {"zstd", ContentEncoding::kZstd},
+      {"gzip, deflate, br, zstd", ContentEncoding::kZstd},
+      {"ZSTD, gzip", ContentEncoding::kZstd},
+      {"gzip;q=1.0, zstd;q=0.9", ContentEncoding::kGzip},
+      {"gzip;q=0.25, zstd;q=0.251", ContentEncoding::kZstd},
+      {"zstd;q=0, gzip;q=0.1", ContentEncoding::kGzip},
+      {"zstd;q=0", ContentEncoding::kIdentity},
+      {"zstd, *;q=0.5", ContentEncoding::kZstd},
+      {"zstd;q=0.4, *;q=0.5", ContentEncoding::kGzip},
+      {"zstds", ContentEncoding::kIdentity},
   };
   for (const Row& row : rows) {
     EXPECT_EQ(choose_coding(row.header), row.coding) << row.header;
@@ -50,20 +50,20 @@ TEST(content_coding, the_encoding_with_the_highest_preference_is_chosen) {
 }
 
 TEST(content_coding, the_encoding_of_a_body_is_recognised_by_name) {
-  EXPECT_EQ(coding_of(""), Coding::kIdentity);
-  EXPECT_EQ(coding_of("identity"), Coding::kIdentity);
-  EXPECT_EQ(coding_of("X-GZIP"), Coding::kGzip);
-  EXPECT_EQ(coding_of("zstd"), Coding::kZstd);
+  EXPECT_EQ(coding_of(""), ContentEncoding::kIdentity);
+  EXPECT_EQ(coding_of("identity"), ContentEncoding::kIdentity);
+  EXPECT_EQ(coding_of("X-GZIP"), ContentEncoding::kGzip);
+  EXPECT_EQ(coding_of("zstd"), ContentEncoding::kZstd);
   EXPECT_EQ(coding_of("br"), std::nullopt);
   EXPECT_EQ(coding_of("gzip, zstd"), std::nullopt);
-  for (const Coding coding : kPacked) {
+  for (const ContentEncoding coding : kPacked) {
     EXPECT_EQ(coding_of(name_of(coding)), coding);
   }
 }
 
 TEST(content_coding, compressed_bodies_round_trip) {
   std::string packed;
-  for (const Coding coding : kPacked) {
+  for (const ContentEncoding coding : kPacked) {
     for (const size_t size : {1'024u, 65'535u, 65'536u, 65'537u, 1'000'000u}) {
       std::string body;
       while (body.size() < size) {
@@ -89,18 +89,18 @@ TEST(content_coding, an_incompressible_body_stays_uncompressed) {
     byte = static_cast<char>(prng.below(256));
   }
   std::string packed;
-  for (const Coding coding : kPacked) {
+  for (const ContentEncoding coding : kPacked) {
     EXPECT_FALSE(pack(coding, noise, packed));
     EXPECT_FALSE(pack(coding, "", packed));
     EXPECT_FALSE(pack(coding, noise.substr(0, 500) + std::string(10'000, 'x'), packed, 500));
     EXPECT_TRUE(pack(coding, noise.substr(0, 500) + std::string(10'000, 'x'), packed, 700));
   }
-  EXPECT_FALSE(pack(Coding::kIdentity, std::string(10'000, 'x'), packed));
+  EXPECT_FALSE(pack(ContentEncoding::kIdentity, std::string(10'000, 'x'), packed));
 }
 
 TEST(content_coding, a_decompression_bomb_is_stopped_at_the_limit) {
   std::string packed;
-  for (const Coding coding : kPacked) {
+  for (const ContentEncoding coding : kPacked) {
     ASSERT_TRUE(pack(coding, std::string(100'000'000, '\0'), packed));
     EXPECT_LT(packed.size(), 1'000'000u);
     EXPECT_EQ(unpack(coding, packed, 1'000'000).status().code(), Code::kTooLarge);
@@ -110,7 +110,8 @@ TEST(content_coding, a_decompression_bomb_is_stopped_at_the_limit) {
 TEST(content_coding, a_body_of_very_many_empty_parts_is_refused) {
   const std::string gzip("\x1f\x8b\x08\0\0\0\0\0\0\x03\x03\0\0\0\0\0\0\0\0\0", 20);
   const std::string zstd("\x28\xb5\x2f\xfd\x00\x68\x01\x00\x00", 9);
-  for (const auto& [coding, part] : {std::pair(Coding::kGzip, gzip), {Coding::kZstd, zstd}}) {
+  for (const auto& [coding, part] :
+       {std::pair(ContentEncoding::kGzip, gzip), {ContentEncoding::kZstd, zstd}}) {
     std::string packed;
     for (int i = 0; i < 1'000; ++i) {
       packed += part;
@@ -123,13 +124,13 @@ TEST(content_coding, a_body_of_very_many_empty_parts_is_refused) {
 TEST(content_coding, a_compression_window_over_the_limit_is_refused) {
   // A frame with no content size, whose header asks for a 2 GiB window, and an empty last block.
   const std::string head("\x28\xb5\x2f\xfd\x00\xa8\x01\x00\x00", 9);
-  EXPECT_EQ(unpack(Coding::kZstd, head, 1'000).status().code(), Code::kInvalidArgument);
+  EXPECT_EQ(unpack(ContentEncoding::kZstd, head, 1'000).status().code(), Code::kInvalidArgument);
   const std::string modest("\x28\xb5\x2f\xfd\x00\x68\x01\x00\x00", 9);
-  EXPECT_EQ(*unpack(Coding::kZstd, modest, 1'000), "");
+  EXPECT_EQ(*unpack(ContentEncoding::kZstd, modest, 1'000), "");
 }
 
 TEST(content_coding, a_truncated_body_is_refused) {
-  for (const Coding coding : kPacked) {
+  for (const ContentEncoding coding : kPacked) {
     std::string packed;
     ASSERT_TRUE(pack(coding, std::string(5'000, 'x'), packed));
     for (size_t cut = 0; cut < packed.size(); ++cut) {

@@ -35,14 +35,14 @@ std::string_view without_port(std::string_view host) {
 
 }  // namespace
 
-Hosts::Hosts(const std::vector<std::string>& names) {
+HostAllowlist::HostAllowlist(const std::vector<std::string>& names) {
   for (const std::string& name : names) {
     all_ = all_ || name == "*";
     names_.push_back(plain(name));
   }
 }
 
-bool Hosts::takes(std::string_view host) const {
+bool HostAllowlist::takes(std::string_view host) const {
   const std::string name = plain(without_port(host));
   if (all_ || name.find('.') == std::string::npos || name.ends_with(".localhost")) {
     return true;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Hosts: the allowlist for the Host header, which a server checks if access control is off.
+// HostAllowlist: the allowlist for the Host header, which a server checks if access control is off.
 //
 // A web page can make its own host name resolve to this machine (DNS rebinding). The browser then
 // treats the node as the page's own site, and lets the page read every response. The only sign of
@@ -14,10 +14,10 @@
 
 namespace quorate::http {
 
-class Hosts {
+class HostAllowlist {
  public:
   // The names have no port, and their case is ignored. "*" accepts every name.
-  explicit Hosts(const std::vector<std::string>& names);
+  explicit HostAllowlist(const std::vector<std::string>& names);
 
   // `host` is the value of a Host header, such as "[::1]:8001" or "db1.example:8001".
   [[nodiscard]] bool takes(std::string_view host) const;

@@ -26,9 +26,9 @@ std::string_view view_of(json::string_view text) { return {text.data(), text.siz
 
 }  // namespace
 
-JsonSource::JsonSource(const Request& request, In in)
+JsonSource::JsonSource(const Request& request, FieldLocation in)
     : request_(&request), in_(in), arena_(own_arena_) {
-  if (in == In::kBody) {
+  if (in == FieldLocation::kBody) {
     Result<json::object> body = parse_object(request.body);
     if (body.ok()) {
       body_ = std::move(*body);
@@ -51,7 +51,8 @@ std::optional<std::string_view> JsonSource::outside_body(const Field& field) {
       return std::string_view(value);
     }
   }
-  const bool is_in_query = in_ == In::kQuery || field.rule.resource == verb::Resource::kScope;
+  const bool is_in_query =
+      in_ == FieldLocation::kQuery || field.rule.resource == verb::Resource::kScope;
   if (!is_in_query) {
     return std::nullopt;
   }

@@ -21,10 +21,10 @@ namespace quorate::http {
 
 class JsonSource final : public verb::FieldSource {
  public:
-  enum class In : uint8_t { kBody, kQuery };
+  enum class FieldLocation : uint8_t { kBody, kQuery };
 
   // `request` must outlive this object.
-  JsonSource(const Request& request, In in);
+  JsonSource(const Request& request, FieldLocation in);
 
   std::optional<std::string_view> text(const verb::Field& field) override;
   std::optional<uint64_t> number(const verb::Field& field) override;
@@ -47,7 +47,7 @@ class JsonSource final : public verb::FieldSource {
   [[nodiscard]] std::optional<T> read(Read read);
 
   const Request* request_ = nullptr;  // null for an item of a list
-  In in_ = In::kBody;
+  FieldLocation in_ = FieldLocation::kBody;
   boost::json::object body_;
   const boost::json::object* object_ = nullptr;
   // The list item that is being read, or null if the source reads a whole request. Asking for a

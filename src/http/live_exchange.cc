@@ -75,7 +75,7 @@ class LiveStream final : public BodyStream {
 
 LiveExchange::LiveExchange(const std::shared_ptr<Connection>& connection,
                            Connection::Message message, std::string_view peer,
-                           listener::ByteShare share, Instant begun)
+                           listener::ByteReservation share, Instant begun)
     : connection_(connection),
       message_(std::move(message)),
       peer_(peer),
@@ -97,7 +97,7 @@ LiveExchange::~LiveExchange() {
   }
 }
 
-void LiveExchange::set_match(Router::Route* route, Target target, Router::Match match) {
+void LiveExchange::set_match(Router::Route* route, RequestTarget target, Router::Match match) {
   route_ = route;
   request_.query = std::move(target.query);
   request_.parameters = std::move(match.parameters);
@@ -105,15 +105,15 @@ void LiveExchange::set_match(Router::Route* route, Target target, Router::Match 
 
 std::optional<Status> LiveExchange::decode_body(size_t bytes_max) {
   if (unpacker_ == nullptr) {
-    const std::optional<Coding> coding =
+    const std::optional<ContentEncoding> coding =
         coding_of(request_.header("Content-Encoding").value_or("identity"));
-    if (coding == Coding::kIdentity) {
+    if (coding == ContentEncoding::kIdentity) {
       return Status::success();
     }
     if (!coding.has_value()) {
       return Status(Code::kInvalidArgument, "Content-Encoding must be gzip or zstd");
     }
-    unpacker_ = std::make_unique<Unpacker>(*coding, message_.body(), bytes_max);
+    unpacker_ = std::make_unique<Decompressor>(*coding, message_.body(), bytes_max);
   }
   const bool is_over = unpacker_->step();
   if (!share_.hold(message_.body().size() + unpacker_->size())) {

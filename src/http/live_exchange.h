@@ -13,7 +13,7 @@ namespace quorate::http {
 class LiveExchange final : public Exchange, public std::enable_shared_from_this<LiveExchange> {
  public:
   LiveExchange(const std::shared_ptr<Connection>& connection, Connection::Message message,
-               std::string_view peer, listener::ByteShare share, Instant begun);
+               std::string_view peer, listener::ByteReservation share, Instant begun);
   ~LiveExchange() override;
 
   [[nodiscard]] const Request& request() const override { return request_; }
@@ -22,7 +22,7 @@ class LiveExchange final : public Exchange, public std::enable_shared_from_this<
   [[nodiscard]] std::shared_ptr<BodyStream> stream(Response response,
                                                    UniqueFunction<void()> gone) override;
 
-  void set_match(Router::Route* route, Target target, Router::Match match);
+  void set_match(Router::Route* route, RequestTarget target, Router::Match match);
   // REQUIRES: set_match() was called.
   [[nodiscard]] Status resolve_headers() { return http::resolve_headers(route_->text, request_); }
   // Decompresses the body according to its Content-Encoding, one piece per call. Returns nullopt
@@ -45,9 +45,9 @@ class LiveExchange final : public Exchange, public std::enable_shared_from_this<
   Connection::Message message_;
   Request request_;
   std::string peer_;
-  listener::ByteShare share_;  // counts the message against the server's memory limit
+  listener::ByteReservation share_;  // counts the message against the server's memory limit
   Instant begun_;
-  std::unique_ptr<Unpacker> unpacker_;  // set while the body is being decompressed
+  std::unique_ptr<Decompressor> unpacker_;  // set while the body is being decompressed
   Router::Route* route_ = nullptr;
   bool answered_ = false;
   bool is_blocking_ = false;

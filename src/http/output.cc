@@ -38,7 +38,7 @@ void encode_body(const Request& request, Response& response) {
   }
   response.headers.emplace_back("Vary", "Accept-Encoding");
   std::string packed;
-  const Coding coding = choose_coding(request.header("Accept-Encoding").value_or(""));
+  const ContentEncoding coding = choose_coding(request.header("Accept-Encoding").value_or(""));
   if (pack(coding, response.body, packed, limits::kHttpCompressedBytesMax)) {
     response.headers.emplace_back("Content-Encoding", name_of(coding));
     response.body = std::move(packed);
@@ -53,7 +53,7 @@ void name_cluster(const Request& request, const ServerOptions& options, Response
 
 }  // namespace
 
-void Connection::append_head(const Response& response, bool keep_alive, Length length) {
+void Connection::append_head(const Response& response, bool keep_alive, BodyFraming length) {
   std::string& head = output().end();
   const auto reason = boost::beast::http::obsolete_reason(
       boost::beast::http::int_to_status(static_cast<unsigned>(response.status)));
@@ -62,9 +62,9 @@ void Connection::append_head(const Response& response, bool keep_alive, Length l
   append_header("Date", shared_->date, head);
   if (!has_no_body(response.status)) {
     append_header("Content-Type", response.content_type, head);
-    if (length == Length::kChunked) {
+    if (length == BodyFraming::kChunked) {
       append_header("Transfer-Encoding", "chunked", head);
-    } else if (length == Length::kKnown) {
+    } else if (length == BodyFraming::kKnown) {
       append_header("Content-Length", std::to_string(response.body.size()), head);
     }
   }
@@ -95,7 +95,7 @@ void Connection::answer(const LiveExchange& exchange, Response response) {
         "the response buffers of this node are full because clients do not read their responses"));
   }
   name_cluster(exchange.request(), shared_->options, response);
-  append_head(response, keep_alive, Length::kKnown);
+  append_head(response, keep_alive, BodyFraming::kKnown);
   if (exchange.request().method != Method::kHead && !has_no_body(response.status)) {
     output().add(std::move(response.body));
   }
@@ -140,7 +140,7 @@ bool Connection::begin_stream(LiveExchange& exchange, Response response,
   response.body.clear();
   name_cluster(exchange.request(), shared_->options, response);
   append_head(response, stream_keep_alive_,
-              stream_chunked_ ? Length::kChunked : Length::kUntilClose);
+              stream_chunked_ ? BodyFraming::kChunked : BodyFraming::kUntilClose);
   state_ = State::kStreaming;
   set_deadline(Instant::never());
   if (stream_events_) {
@@ -202,7 +202,7 @@ void Connection::fail(int status, Code code, std::string text) {
 }
 
 void Connection::fail(Response response) {
-  append_head(response, false, Length::kKnown);
+  append_head(response, false, BodyFraming::kKnown);
   output().add(std::move(response.body));
   shared_->count(nullptr, response.status, Duration());
   parser_.reset();  // frees a partly received body before the response is sent

@@ -9,7 +9,7 @@
 namespace quorate::http {
 namespace {
 
-bool parse_query(std::string_view text, Target& target) {
+bool parse_query(std::string_view text, RequestTarget& target) {
   while (!text.empty()) {
     const size_t end = text.find('&');
     const std::string_view part = text.substr(0, end);
@@ -50,12 +50,12 @@ std::string_view without_authority(std::string_view text) {
 
 }  // namespace
 
-std::optional<Target> parse_target(std::string_view text) {
+std::optional<RequestTarget> parse_target(std::string_view text) {
   text = without_authority(text);
   if (text.empty() || text.front() != '/') {
     return std::nullopt;
   }
-  Target target;
+  RequestTarget target;
   const size_t question = text.find('?');
   std::string_view path =
       text.substr(1, question == std::string_view::npos ? question : question - 1);
@@ -92,7 +92,7 @@ std::string_view parameter_name(std::string_view segment) {
 // True if the route accepts this method. A GET route also accepts HEAD, unless the route modifies
 // data. For example, a HEAD request must not consume a queue message, because the response has no
 // body in which to deliver the message.
-bool takes(const RouteText& text, Method method) {
+bool takes(const RouteDoc& text, Method method) {
   return text.method == method ||
          (method == Method::kHead && text.method == Method::kGet && !text.changes);
 }
@@ -154,18 +154,18 @@ namespace {
 
 // A header that is unsafe to ignore, such as If-Match, and its equivalent query parameter. A
 // request with such a header is rejected unless its route declares the header or the parameter.
-struct Guard {
+struct ConditionalHeader {
   std::string_view header;
   std::string_view parameter = {};
 };
-constexpr Guard kGuards[] = {{"quorate-keyspace", "keyspace"},
-                             {"quorate-fence", "fence"},
-                             {"quorate-ttl", "ttl"},
-                             {"quorate-consistency", "consistency"},
-                             {"quorate-bound", "bound"},
-                             {"if-match"},
-                             {"if-none-match"},
-                             {"if-unmodified-since"}};
+constexpr ConditionalHeader kGuards[] = {{"quorate-keyspace", "keyspace"},
+                                         {"quorate-fence", "fence"},
+                                         {"quorate-ttl", "ttl"},
+                                         {"quorate-consistency", "consistency"},
+                                         {"quorate-bound", "bound"},
+                                         {"if-match"},
+                                         {"if-none-match"},
+                                         {"if-unmodified-since"}};
 
 // True if the header is allowed on every route. Any other Quorate- header that a route does not
 // support is refused: it is misspelled, or it belongs to a later release and must not be ignored.
@@ -176,26 +176,27 @@ bool is_universal(std::string_view header, Method method) {
          (reads && is_word(header, "if-none-match"));
 }
 
-bool lists(const RouteText& route, const Guard& guard) {
+bool lists(const RouteDoc& route, const ConditionalHeader& guard) {
   return std::ranges::any_of(route.parameters, [&guard](const Parameter& each) {
-    if (each.in == In::kHeader) {
+    if (each.in == ParameterIn::kHeader) {
       return is_word(each.name, guard.header);
     }
-    return each.in == In::kQuery && each.name == guard.parameter;
+    return each.in == ParameterIn::kQuery && each.name == guard.parameter;
   });
 }
 
 }  // namespace
 
-Status resolve_headers(const RouteText& route, Request& request) {
+Status resolve_headers(const RouteDoc& route, Request& request) {
   for (const auto& [name, value] : request.headers) {
     const bool is_candidate =
         is_word(name.substr(0, 8), "quorate-") || is_word(name.substr(0, 3), "if-");
     if (!is_candidate || is_universal(name, request.method)) {
       continue;
     }
-    const Guard* const guard = std::ranges::find_if(
-        kGuards, [&name = name](const Guard& each) { return is_word(name, each.header); });
+    const ConditionalHeader* const guard = std::ranges::find_if(
+        kGuards,
+        [&name = name](const ConditionalHeader& each) { return is_word(name, each.header); });
     const bool is_guard = guard != std::end(kGuards);
     if (!is_guard && is_word(name.substr(0, 3), "if-")) {
       continue;  // If-Modified-Since and If-Range are only optimizations
@@ -217,8 +218,8 @@ Status resolve_headers(const RouteText& route, Request& request) {
   return Status::success();
 }
 
-void Router::add(const RouteText& text, Handler handler) {
-  const std::optional<Target> target = parse_target(text.pattern);
+void Router::add(const RouteDoc& text, Handler handler) {
+  const std::optional<RequestTarget> target = parse_target(text.pattern);
   ASSERT(target.has_value(), "a route's pattern must be a valid absolute path");
   for (const Route& route : routes_) {
     ASSERT(route.text.method != text.method || route.text.pattern != text.pattern,
@@ -238,7 +239,7 @@ void Router::add(const RouteText& text, Handler handler) {
 // Routes are selected by path first, and only then by HTTP method. For example, the best match for
 // "/v1/queues/jobs/ack" is a POST route, so a PUT to that path fails instead of creating a queue
 // "jobs/ack". A client must write such a name as "jobs%2Fack".
-Router::Match Router::find(Method method, const Target& target) {
+Router::Match Router::find(Method method, const RequestTarget& target) {
   Match match;
   match.allowed.reserve(8);
   int best = -1;

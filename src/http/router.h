@@ -25,20 +25,20 @@ namespace quorate::http {
 
 // A parsed request target. Percent-encoding (base/text.h) lets a key contain any byte. The path is
 // split at its slashes before it is decoded, so %2F is a slash inside a name and never a separator.
-struct Target {
+struct RequestTarget {
   std::vector<std::string_view> segments;  // still percent-encoded; they point into the input
   std::vector<std::pair<std::string, std::string>> query;
 };
 
 // Accepts "/path?query" and "http://host/path?query". Returns nothing for other targets, and for a
 // query with invalid percent-encoding.
-[[nodiscard]] std::optional<Target> parse_target(std::string_view target);
+[[nodiscard]] std::optional<RequestTarget> parse_target(std::string_view target);
 
-enum class In : uint8_t { kPath, kQuery, kHeader };
+enum class ParameterIn : uint8_t { kPath, kQuery, kHeader };
 
 struct Parameter {
   std::string_view name;
-  In in;
+  ParameterIn in;
   std::string_view type;  // a type of JSON Schema, such as "integer"
   std::string_view text;
 };
@@ -46,21 +46,21 @@ struct Parameter {
 // The clients that may use a route if access control is on: any authenticated client, anyone, or
 // only administrators of the cluster. In addition, a service checks the caller's rights for each
 // key or object that a request names.
-enum class Access : uint8_t { kKnown, kAnyone, kAdmin };
+enum class RouteAccess : uint8_t { kKnown, kAnyone, kAdmin };
 
-enum class Body : uint8_t { kNone, kRaw, kJson };
+enum class BodyKind : uint8_t { kNone, kRaw, kJson };
 
 // The documentation of a route. Its strings must outlive the router.
-struct RouteText {
+struct RouteDoc {
   Method method;
   std::string_view pattern;
   std::string_view group = {};  // heading in the docs
   std::string_view summary = {};
   std::span<const Parameter> parameters = {};
-  Body body = Body::kNone;
+  BodyKind body = BodyKind::kNone;
   std::string_view body_example = {};
   std::string_view answer_example = {};
-  Access access = Access::kKnown;
+  RouteAccess access = RouteAccess::kKnown;
   // A JSON object with examples of the body's other fields, which `body_example` leaves out. It
   // completes the OpenAPI schema. A null value means that the field may have any type.
   std::string_view body_more = {};
@@ -82,16 +82,16 @@ struct RouteText {
   // True for a route that returns stored data without a request to its group.
   bool exports = false;
 };
-[[nodiscard]] constexpr RouteText waiting(RouteText text) {
+[[nodiscard]] constexpr RouteDoc waiting(RouteDoc text) {
   text.waits = true;
   return text;
 }
-[[nodiscard]] constexpr RouteText streaming(RouteText text) {
+[[nodiscard]] constexpr RouteDoc streaming(RouteDoc text) {
   text.streams = true;
   return waiting(text);
 }
 
-[[nodiscard]] constexpr RouteText reading(RouteText text) {
+[[nodiscard]] constexpr RouteDoc reading(RouteDoc text) {
   text.reads = true;
   return text;
 }
@@ -100,14 +100,14 @@ struct RouteText {
 // that a handler cannot ignore one by mistake. A header that is an alternative to a query parameter
 // is copied into that parameter. Returns an error if the route supports neither the header nor its
 // parameter, or if the request gives different values for the two.
-[[nodiscard]] Status resolve_headers(const RouteText& route, Request& request);
+[[nodiscard]] Status resolve_headers(const RouteDoc& route, Request& request);
 
 class Router {
  public:
   using Handler = UniqueFunction<void(const Request&, Responder)>;
 
   struct Route {
-    RouteText text;
+    RouteDoc text;
     std::vector<std::string_view> segments;
     size_t leading = 0;       // the number of literal segments before the first parameter
     bool takes_many = false;  // a parameter matches several segments
@@ -121,9 +121,9 @@ class Router {
   };
 
   // REQUIRES: no route has the same method and pattern, and the server has not started yet.
-  void add(const RouteText& text, Handler handler);
+  void add(const RouteDoc& text, Handler handler);
   // A HEAD request uses the GET route, unless that route modifies data.
-  [[nodiscard]] Match find(Method method, const Target& target);
+  [[nodiscard]] Match find(Method method, const RequestTarget& target);
   [[nodiscard]] const std::deque<Route>& routes() const { return routes_; }
 
  private:

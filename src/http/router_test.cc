@@ -56,7 +56,7 @@ TEST(router, finds_the_best_matching_route) {
       {Method::kGet, "/", "/", ""},
   };
   for (const RouteRow& row : rows) {
-    const std::optional<Target> target = parse_target(row.target);
+    const std::optional<RequestTarget> target = parse_target(row.target);
     ASSERT_TRUE(target.has_value()) << row.target;
     const Router::Match match = router.find(row.method, *target);
     ASSERT_EQ(match.route != nullptr, *row.pattern != '\0') << row.target;
@@ -118,7 +118,7 @@ TEST(url, any_bytes_survive_percent_encoding) {
 }
 
 TEST(url, a_query_is_decoded_pair_by_pair) {
-  const std::optional<Target> target = parse_target("/a?x=1&y=a+b%26&z&&w==");
+  const std::optional<RequestTarget> target = parse_target("/a?x=1&y=a+b%26&z&&w==");
   ASSERT_TRUE(target.has_value());
   const std::vector<std::pair<std::string, std::string>> expected = {
       {"x", "1"}, {"y", "a b&"}, {"z", ""}, {"w", "="}};

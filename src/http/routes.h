@@ -11,8 +11,8 @@ namespace quorate::http {
 
 // `Context` is the state that all handlers in one table share.
 template <class Context>
-struct RouteRow {
-  RouteText text;
+struct RouteDefinition {
+  RouteDoc text;
   // Responds now or later; returns an error if the request is invalid.
   Status (*run)(Context& context, const Request& request, const Responder& responder);
   // If true, unknown query parameters are ignored. This is for health checks and metrics scrapers,
@@ -22,8 +22,9 @@ struct RouteRow {
 
 // The rows must outlive the router, and so must the context if `Pointer` is a raw pointer.
 template <class Context, size_t kCount, class Pointer>
-void add_routes(const RouteRow<Context> (&rows)[kCount], const Pointer& context, Router& router) {
-  for (const RouteRow<Context>& row : rows) {
+void add_routes(const RouteDefinition<Context> (&rows)[kCount], const Pointer& context,
+                Router& router) {
+  for (const RouteDefinition<Context>& row : rows) {
     router.add(row.text, [context, &row](const Request& request, const Responder& responder) {
       Status status;
       if (!row.takes_any_query) {

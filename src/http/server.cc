@@ -53,8 +53,8 @@ uint32_t flow_of(const LiveExchange& exchange) {
 
 }  // namespace
 
-Server::Shared::Shared(boost::asio::io_context& loop, const env::Clock& clock, Router& table,
-                       const ServerOptions& limit, Metrics* registry)
+Server::SharedState::SharedState(boost::asio::io_context& loop, const env::Clock& clock,
+                                 Router& table, const ServerOptions& limit, Metrics* registry)
     : listener::Connections(loop, clock, limits_of(limit)),
       router(table),
       options(limit),
@@ -67,22 +67,22 @@ Server::Shared::Shared(boost::asio::io_context& loop, const env::Clock& clock, R
   }
 }
 
-std::shared_ptr<listener::Connection> Server::Shared::make(std::unique_ptr<listener::Stream> stream,
-                                                           listener::Connection::Origin origin) {
-  return std::make_shared<Connection>(std::static_pointer_cast<Shared>(shared_from_this()),
+std::shared_ptr<listener::Connection> Server::SharedState::make(
+    std::unique_ptr<listener::Stream> stream, listener::Connection::Origin origin) {
+  return std::make_shared<Connection>(std::static_pointer_cast<SharedState>(shared_from_this()),
                                       std::move(stream), origin);
 }
 
-void Server::Shared::on_sweep() { date = http_date(clock_.wall()); }
+void Server::SharedState::on_sweep() { date = http_date(clock_.wall()); }
 
-void Server::Shared::queue_work(uint32_t flow, UniqueFunction<void()> next) {
+void Server::SharedState::queue_work(uint32_t flow, UniqueFunction<void()> next) {
   if (work.empty()) {
     run_work();
   }
   work[flow].push_back(std::move(next));
 }
 
-void Server::Shared::run_handler(const std::shared_ptr<LiveExchange>& exchange) {
+void Server::SharedState::run_handler(const std::shared_ptr<LiveExchange>& exchange) {
   constexpr Duration kSlowHandler = Duration::micros(100);
   const Instant begun = now();
   exchange->route()->handler(exchange->request(), Responder(exchange));
@@ -93,12 +93,12 @@ void Server::Shared::run_handler(const std::shared_ptr<LiveExchange>& exchange) 
   }
 }
 
-bool Server::Shared::must_queue(const LiveExchange& exchange) const {
+bool Server::SharedState::must_queue(const LiveExchange& exchange) const {
   return !work.empty() && work.contains(flow_of(exchange));
 }
 
-void Server::Shared::queue_request(const std::shared_ptr<LiveExchange>& exchange,
-                                   UniqueFunction<void()> resume) {
+void Server::SharedState::queue_request(const std::shared_ptr<LiveExchange>& exchange,
+                                        UniqueFunction<void()> resume) {
   // The request's own timeout only starts with its handler.
   constexpr Duration kWaitMax = Duration::seconds(4);
   queue_work(flow_of(*exchange), [this, exchange, resume = std::move(resume),
@@ -116,10 +116,10 @@ void Server::Shared::queue_request(const std::shared_ptr<LiveExchange>& exchange
   });
 }
 
-void Server::Shared::run_work() {
+void Server::SharedState::run_work() {
   loop_.post([self = weak_from_this()] {
     constexpr Duration kTurn = Duration::millis(2);
-    const auto shared = std::static_pointer_cast<Shared>(self.lock());
+    const auto shared = std::static_pointer_cast<SharedState>(self.lock());
     if (!shared || shared->work.empty()) {
       return;
     }
@@ -139,7 +139,7 @@ void Server::Shared::run_work() {
   });
 }
 
-void Server::Shared::count(const Router::Route* route, int status, Duration took) {
+void Server::SharedState::count(const Router::Route* route, int status, Duration took) {
   if (metrics == nullptr) {
     return;
   }
@@ -154,7 +154,7 @@ void Server::Shared::count(const Router::Route* route, int status, Duration took
     row.seconds =
         &metrics->histogram("quorate_http_request_seconds",
                             "Time from receiving the complete request to sending the response.",
-                            Unit::kNanos, {{"route", name_of(route)}});
+                            HistogramUnit::kNanos, {{"route", name_of(route)}});
   }
   row.by_class[hundreds]->add();
   row.seconds->record(took);
@@ -162,7 +162,7 @@ void Server::Shared::count(const Router::Route* route, int status, Duration took
 
 Server::Server(boost::asio::io_context& loop, const env::Clock& clock, Router& router,
                const ServerOptions& options, Metrics* metrics)
-    : shared_(std::make_shared<Shared>(loop, clock, router, options, metrics)) {
+    : shared_(std::make_shared<SharedState>(loop, clock, router, options, metrics)) {
   shared_->start_sweeping();
 }
 

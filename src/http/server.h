@@ -57,15 +57,15 @@ struct ServerOptions {
   // A stream of server-sent events gets a comment line at this interval, so that proxies do not
   // close it as idle.
   Duration stream_ping = Duration::seconds(15);
-  listener::Gate* gate = nullptr;  // null: access is not controlled
+  listener::Authenticator* gate = nullptr;  // null: access is not controlled
   // The names that the Host header may have if access control is off, as a defence against DNS
   // rebinding. If unset, any name is accepted.
-  std::optional<Hosts> hosts;
+  std::optional<HostAllowlist> hosts;
   // Returns the identity of the cluster, or an empty text while this node does not know it.
   std::function<std::string()> identity = [] { return std::string(); };
   // Called for a response with a timed_out_group, unless the request has waited on purpose. May be
   // empty. `caller` is null if access control is off.
-  std::function<void(GroupId group, Instant begun, const RouteText& route, const Caller* caller)>
+  std::function<void(GroupId group, Instant begun, const RouteDoc& route, const Caller* caller)>
       on_timeout = {};
 };
 
@@ -89,10 +89,10 @@ class Server {
   void drain(UniqueFunction<void()> done);
   [[nodiscard]] size_t connections() const;
 
-  struct Shared;
+  struct SharedState;
 
  private:
-  std::shared_ptr<Shared> shared_;
+  std::shared_ptr<SharedState> shared_;
 };
 
 }  // namespace quorate::http

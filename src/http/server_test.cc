@@ -25,7 +25,7 @@ TEST_F(HttpServer, bodies_are_compressed_if_both_sides_support_it) {
     client.send(std::string(headers) + "\r\n" + std::string(content));
     return client.read_all();
   };
-  for (const Coding coding : {Coding::kGzip, Coding::kZstd}) {
+  for (const ContentEncoding coding : {ContentEncoding::kGzip, ContentEncoding::kZstd}) {
     const std::string name(name_of(coding));
     const std::string in = "Content-Encoding: " + name + "\r\n";
     std::string packed;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Shared: the state that all connections of one Server share. Only this folder uses it.
+// SharedState: the state that all connections of one Server share. Only this folder uses it.
 #pragma once
 
 #include <deque>
@@ -20,9 +20,9 @@ struct RouteMetrics {
   Histogram* seconds = nullptr;
 };
 
-struct Server::Shared final : listener::Connections {
-  Shared(boost::asio::io_context& loop, const env::Clock& clock, Router& table,
-         const ServerOptions& limit, Metrics* registry);
+struct Server::SharedState final : listener::Connections {
+  SharedState(boost::asio::io_context& loop, const env::Clock& clock, Router& table,
+              const ServerOptions& limit, Metrics* registry);
 
   [[nodiscard]] std::shared_ptr<listener::Connection> make(
       std::unique_ptr<listener::Stream> stream, listener::Connection::Origin origin) override;

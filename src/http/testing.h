@@ -16,7 +16,7 @@ namespace quorate::http {
 
 // A BodyStream that collects the written bytes for a test. Like a real stream, it closes if too
 // many bytes are unread.
-class CaughtStream final : public BodyStream {
+class RecordingStream final : public BodyStream {
  public:
   bool write(std::string_view piece) override {
     is_open = is_open && queued_bytes() <= limits::kHttpStreamBytesMax;
@@ -46,7 +46,7 @@ class CaughtStream final : public BodyStream {
   UniqueFunction<void()> wake_;
 };
 
-class CaughtExchange final : public Exchange {
+class RecordingExchange final : public Exchange {
  public:
   [[nodiscard]] const Request& request() const override { return the_request; }
   void send(Response response) override {
@@ -71,7 +71,7 @@ class CaughtExchange final : public Exchange {
   }
   [[nodiscard]] std::shared_ptr<BodyStream> stream(Response head, UniqueFunction<void()>) override {
     send(std::move(head));
-    caught = std::make_shared<CaughtStream>();
+    caught = std::make_shared<RecordingStream>();
     return caught;
   }
 
@@ -80,7 +80,7 @@ class CaughtExchange final : public Exchange {
   std::string body;
   bool answered = false;
   Response answer;
-  std::shared_ptr<CaughtStream> caught;
+  std::shared_ptr<RecordingStream> caught;
 
  private:
   UniqueFunction<void()> gone_;
@@ -90,11 +90,11 @@ using TestHeaders = std::vector<std::pair<std::string_view, std::string_view>>;
 
 // Routes a request and runs its handler. The returned exchange receives the response, which may
 // come later.
-[[nodiscard]] inline std::shared_ptr<CaughtExchange> begin(Router& router, Method method,
-                                                           std::string target,
-                                                           std::string body = {},
-                                                           TestHeaders headers = {}) {
-  auto exchange = std::make_shared<CaughtExchange>();
+[[nodiscard]] inline std::shared_ptr<RecordingExchange> begin(Router& router, Method method,
+                                                              std::string target,
+                                                              std::string body = {},
+                                                              TestHeaders headers = {}) {
+  auto exchange = std::make_shared<RecordingExchange>();
   exchange->target = std::move(target);
   exchange->body = std::move(body);
   Request& request = exchange->the_request;
@@ -102,7 +102,7 @@ using TestHeaders = std::vector<std::pair<std::string_view, std::string_view>>;
   request.target = exchange->target;
   request.body = exchange->body;
   request.headers = std::move(headers);
-  std::optional<Target> parsed = parse_target(request.target);
+  std::optional<RequestTarget> parsed = parse_target(request.target);
   if (!parsed) {
     exchange->send(error_response(Status(Code::kInvalidArgument, "target")));
     return exchange;

@@ -20,13 +20,13 @@
 
 namespace quorate::kv {
 
-struct Found {  // the answer to get; a missing key gives not_found instead
+struct GetResult {  // the answer to get; a missing key gives not_found instead
   Item item = {};
   static void fields(auto& self, auto& io) { io("item", self.item); }
-  bool operator==(const Found&) const = default;
+  bool operator==(const GetResult&) const = default;
 };
 
-struct Written {  // the answer to put, append and set_range
+struct PutResult {  // the answer to put, append and set_range
   Revision revision = {};
   uint64_t version = 0;
   uint64_t value_bytes = 0;
@@ -37,10 +37,10 @@ struct Written {  // the answer to put, append and set_range
     io("value_bytes", self.value_bytes);
     io("previous", self.previous);
   }
-  bool operator==(const Written&) const = default;
+  bool operator==(const PutResult&) const = default;
 };
 
-struct Removed {  // the answer to delete, delete_many and delete_range
+struct DeleteResult {  // the answer to delete, delete_many and delete_range
   uint64_t count = 0;
   Revision revision = {};  // the group's revision after the command
   bool more = false;       // delete_range stopped at its limit
@@ -51,10 +51,10 @@ struct Removed {  // the answer to delete, delete_many and delete_range
     io("more", self.more);
     io("previous", self.previous);
   }
-  bool operator==(const Removed&) const = default;
+  bool operator==(const DeleteResult&) const = default;
 };
 
-struct Touched {  // the answer to touch and touch_many
+struct TouchResult {  // the answer to touch and touch_many
   // The number of updated keys. Removing the TTL of a key that has none does not count.
   uint64_t count = 0;
   Stamp expires = Stamp::never();
@@ -62,10 +62,10 @@ struct Touched {  // the answer to touch and touch_many
     io("count", self.count);
     io("expires_at", self.expires, kExpiry);
   }
-  bool operator==(const Touched&) const = default;
+  bool operator==(const TouchResult&) const = default;
 };
 
-struct Counted {  // the answer to increment
+struct IncrementResult {
   int64_t value = 0;
   Revision revision = {};
   uint64_t version = 0;
@@ -74,27 +74,27 @@ struct Counted {  // the answer to increment
     io("version", self.version);
     io("revision", self.revision);
   }
-  bool operator==(const Counted&) const = default;
+  bool operator==(const IncrementResult&) const = default;
 };
 
-struct Stored {  // the answer to put_many
+struct PutManyResult {
   uint64_t count = 0;
   Revision revision = {};
   static void fields(auto& self, auto& io) {
     io("count", self.count);
     io("revision", self.revision, kNotForClients);
   }
-  bool operator==(const Stored&) const = default;
+  bool operator==(const PutManyResult&) const = default;
 };
 
 // The answer to get_many. The items are in request order, and found() is false for a missing key.
-struct Items {
+struct GetManyResult {
   std::vector<Item> items = {};
   static void fields(auto& self, auto& io) { io("items", self.items); }
-  bool operator==(const Items&) const = default;
+  bool operator==(const GetManyResult&) const = default;
 };
 
-struct Page {  // the answer to scan
+struct ScanPage {
   std::vector<Item> items = {};
   std::string_view resume = {};  // last key scanned, to continue after; empty on the last page
   Revision revision = {};        // the group's revision when the page was read
@@ -103,12 +103,12 @@ struct Page {  // the answer to scan
     io("resume", self.resume);
     io("revision", self.revision);
   }
-  bool operator==(const Page&) const = default;
+  bool operator==(const ScanPage&) const = default;
 };
 
-// The answer to a Run, which is a batch of Redis commands (redis_verbs.h).
-struct Ran {
-  enum class End : uint8_t {
+// The answer to a RedisBatch, which is a batch of Redis commands (redis_verbs.h).
+struct BatchResult {
+  enum class Outcome : uint8_t {
     kDone = 0,
     // A blocking command such as BLPOP found no data, so the client must wait. `replies` has the
     // reply to send if it times out.
@@ -120,19 +120,19 @@ struct Ran {
     kWrites = 2,   // the next command needs to change the state
     kTooLong = 3,  // the next command needs more time, so the leader must run it speculatively
   };
-  End end = End::kDone;
+  Outcome end = Outcome::kDone;
   bool held = true;                  // false if a WATCHed key has changed or a compare has failed
-  redis::Db db = 0;                  // database selected after the Run
-  Revision revision = {};            // the group's revision after the Run
+  redis::Db db = 0;                  // database selected after the RedisBatch
+  Revision revision = {};            // the group's revision after the RedisBatch
   std::string_view replies = {};     // all replies, concatenated, in RESP
   std::vector<uint64_t> sizes = {};  // the length of each reply in `replies`
   // True if a blocking pop such as BLPOP has removed an element. The client's node must then
-  // acknowledge the pop, or the group puts the element back (see Run::pop_id).
+  // acknowledge the pop, or the group puts the element back (see RedisBatch::pop_id).
   bool has_unacked_pop = false;
   uint64_t timeout_millis = 0;  // for kBlocked; 0 means no timeout
   std::string_view again = {};  // for kBlocked: the command to retry; empty if unchanged
   // The keyspace hits and misses, for INFO.
-  redis::Lookups lookups = {};
+  redis::LookupCounters lookups = {};
   // The names of the destructive commands, such as FLUSHALL, that scripts have called. They go into
   // the audit log.
   std::vector<std::string_view> destructive = {};
@@ -154,17 +154,18 @@ struct Ran {
     io("destructive", self.destructive);
     io("first_revision", self.first_revision);
     io("script_calls", self.script_calls);
-    if (self.end == End::kBlocked) {
+    if (self.end == Outcome::kBlocked) {
       io("timeout_millis", self.timeout_millis);
       io("again", self.again);
     }
   }
-  bool operator==(const Ran&) const = default;
+  bool operator==(const BatchResult&) const = default;
 };
 
-using OpAnswer = std::variant<Status, Found, Written, Removed, Touched, Counted>;
+using OpAnswer =
+    std::variant<Status, GetResult, PutResult, DeleteResult, TouchResult, IncrementResult>;
 
-struct TxnDone {
+struct TxnResult {
   bool held = false;  // all compares were true, so `then` ran
   Revision revision = {};
   std::vector<OpAnswer> answers = {};
@@ -173,9 +174,10 @@ struct TxnDone {
 // The answer to a write such as Delete or Txn. The Api translates these writes into Redis commands
 // (see Request in commands.h), and builds the answer from the Redis replies. Only those replies
 // travel between nodes, so this type needs no encoding.
-using RequestAnswer = std::variant<Status, Found, Written, Removed, Touched, Counted, TxnDone>;
+using RequestAnswer = std::variant<Status, GetResult, PutResult, DeleteResult, TouchResult,
+                                   IncrementResult, TxnResult>;
 
-struct Rated {  // the answer to rate_limit
+struct RateLimitResult {
   bool allowed = false;
   uint64_t tokens_left = 0;   // whole tokens
   Duration retry_after = {};  // until enough tokens are available; zero if allowed
@@ -186,21 +188,24 @@ struct Rated {  // the answer to rate_limit
     io("retry_after", self.retry_after);
     io("full_after", self.full_after);
   }
-  bool operator==(const Rated&) const = default;
+  bool operator==(const RateLimitResult&) const = default;
 };
 
 // The result of any command or query: an error, or the answer type that the command declares.
-using Answer = std::variant<Status, Found, Written, Removed, Stored, Items, Page, Rated, ChangeList,
-                            Usage, Expired, Settled, Hits, IndexList, Ran, Trailed>;
+using Answer =
+    std::variant<Status, GetResult, PutResult, DeleteResult, PutManyResult, GetManyResult, ScanPage,
+                 RateLimitResult, ChangeList, Usage, ExpireResult, AdminResult, FindResult,
+                 IndexList, BatchResult, ChangeFeedPage>;
 
 void encode(const Answer& answer, std::string& out);
 // Writes the same bytes as the overload above, without constructing an Answer. This keeps Put fast.
-void encode(const Written& written, std::string& out);
+void encode(const PutResult& written, std::string& out);
 // Decodes an answer, which may itself be an error. Returns kCorrupted if the bytes are malformed.
 [[nodiscard]] Answer decode_answer(std::string_view bytes);
 
 }  // namespace quorate::kv
 
 template <>
-inline constexpr std::array<std::string_view, 4> quorate::verb::kNamesOf<quorate::kv::Ran::End> = {
-    "done", "blocked", "writes", "too_long"};
+inline constexpr std::array<std::string_view, 4>
+    quorate::verb::kNamesOf<quorate::kv::BatchResult::Outcome> = {"done", "blocked", "writes",
+                                                                  "too_long"};

@@ -22,23 +22,23 @@ namespace {
 constexpr char kTooManyBytes[] = "the response would be too large; ask for fewer keys";
 constexpr char kSeveralGroups[] = "the keys are in several groups: give them the same {tag}";
 
-void add(const Stored& part, Stored& sum) {
+void add(const PutManyResult& part, PutManyResult& sum) {
   sum.count += part.count;
   sum.revision = part.revision;
 }
 
-void add(const Removed& part, Removed& sum) {
+void add(const DeleteResult& part, DeleteResult& sum) {
   sum.count += part.count;
   sum.revision = part.revision;
   sum.more = sum.more || part.more;
 }
 
-void add(const Touched& part, Touched& sum) {
+void add(const TouchResult& part, TouchResult& sum) {
   sum.count += part.count;
   sum.expires = part.expires;
 }
 
-void add(const Settled& part, Settled& sum) { sum.steps += part.steps; }
+void add(const AdminResult& part, AdminResult& sum) { sum.steps += part.steps; }
 
 void add(const Usage& part, Usage& sum) {
   sum.keys += part.keys;
@@ -49,21 +49,21 @@ void add(const Usage& part, Usage& sum) {
   sum.saved_bytes += part.saved_bytes;
 }
 
-struct GatherPart {
+struct GroupCursor {
   size_t at;
   GroupId group;
 };
 
-// Wraps one group's part of a split request in Checked<>, the type for validated requests.
+// Wraps one group's part of a split request in Validated<>, the type for validated requests.
 // REQUIRES: the whole request has been validated.
 template <class Verb>
-Checked<Verb> part_of(const Verb& part) {
-  return Checked<Verb>::of(part).value();  // cannot fail: a part is smaller than the whole
+Validated<Verb> part_of(const Verb& part) {
+  return Validated<Verb>::of(part).value();  // cannot fail: a part is smaller than the whole
 }
 
 template <class Verb>
-void gather(Proposer& proposer, Checked<Verb> query, const ReadOptions& options, const Gather& all,
-            GatherPart part) {
+void gather(Proposer& proposer, Validated<Verb> query, const ReadOptions& options,
+            const Gather& all, GroupCursor part) {
   std::string body;
   begin_routed(options.routing, body);
   encode(Query(*query), body);
@@ -100,14 +100,14 @@ Result<T> whole_or(const Status& failure, T whole) {
 // Adapts `done` to the callback of gather_pages(), which passes the status and the page separately.
 template <class T>
 auto page_to(OnAnswer<T> done) {
-  return
-      [done = std::move(done)](const Status& failure, const T& page, const Origin& origin) mutable {
-        done(whole_or(failure, page), origin);
-      };
+  return [done = std::move(done)](const Status& failure, const T& page,
+                                  const AnswerOrigin& origin) mutable {
+    done(whole_or(failure, page), origin);
+  };
 }
 
 std::string_view value_of(const Item& item) { return item.value; }
-std::string_view value_of(const Hit& hit) { return hit.item.value; }
+std::string_view value_of(const IndexHit& hit) { return hit.item.value; }
 
 struct PageBounds {
   bool backwards = false;
@@ -124,7 +124,7 @@ PageBounds page_bounds_of(const Asked& asked) {
 // Tells merge_pages() where a page type keeps its entries (`list`), and by which field of an entry
 // they are sorted (`place`).
 template <class Whole, class Each>
-struct PageShape {
+struct PageLayout {
   std::vector<Each> Whole::*list;
   std::string_view Each::*place;
 };
@@ -134,7 +134,7 @@ struct PageShape {
 // any group. Entries beyond that are dropped here, and fetched again for the next page.
 template <class Whole, class Each>
 Whole merge_pages(const PageBounds& bounds, std::vector<Whole> pages,
-                  PageShape<Whole, Each> shape) {
+                  PageLayout<Whole, Each> shape) {
   const auto comes_before = [&](std::string_view left, std::string_view right) {
     return bounds.backwards ? right < left : left < right;
   };
@@ -169,7 +169,7 @@ Whole merge_pages(const PageBounds& bounds, std::vector<Whole> pages,
 
 // Tells gather_pages() how to decode, merge and encode the pages that the groups return.
 template <class Whole, class Each>
-struct PagesOf {
+struct PageCodec {
   using Page = Whole;
   void decode(const std::string& bytes, Whole& page, Status& failure) const {
     (void)decode_part(bytes, page, failure);
@@ -180,7 +180,7 @@ struct PagesOf {
   void encode(const Whole& page, std::string& out) const { kv::encode(Answer(page), out); }
 
   PageBounds bounds;
-  PageShape<Whole, Each> shape;
+  PageLayout<Whole, Each> shape;
 };
 
 // Merges the status of an index in one group into the list for the whole keyspace. The entry counts
@@ -222,10 +222,10 @@ bool has_whole_tag(std::string_view prefix) {
 // Collects the answers to a command that was split across groups, and calls `done` after the last.
 // If only some groups succeeded, the error tells the client that the command was partly applied.
 template <class Verb>
-struct Api::Join {
+struct Api::FanOut {
   using T = typename Verb::Answer;
 
-  void on_part(const Result<T>& part, const Origin& part_origin) {
+  void on_part(const Result<T>& part, const AnswerOrigin& part_origin) {
     const Status& status = part.status();
     ASSERT(left > 0);
     if (status.ok()) {
@@ -234,7 +234,7 @@ struct Api::Join {
       if (failure.ok()) {
         merge_origin(part_origin, origin);
       }
-    } else if (failure.ok() || row_of(failure.code()).retry == Retry::kNo ||
+    } else if (failure.ok() || row_of(failure.code()).retry == RetrySafety::kNo ||
                status.code() == Code::kUnknownOutcome) {
       failure = status;
       origin = part_origin;
@@ -245,7 +245,7 @@ struct Api::Join {
     if (!failure.ok() && succeeded > 0 && !std::is_same_v<Verb, Stats>) {
       // The batch was partly applied. A permanent error keeps its code, since a retry would fail
       // again. Any other error becomes kUnknownOutcome, since a retry can complete the batch.
-      const bool is_final = row_of(failure.code()).retry == Retry::kNo;
+      const bool is_final = row_of(failure.code()).retry == RetrySafety::kNo;
       if (is_final) {
         failure = failure.saying(failure.message() + "; the batch was applied in only some groups");
       } else {
@@ -262,7 +262,7 @@ struct Api::Join {
   size_t succeeded = 0;
   Status failure;
   T sum;
-  Origin origin;
+  AnswerOrigin origin;
 };
 
 template <class Verb>
@@ -277,28 +277,29 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
   if (parts.size() > 1 && !options.key.none()) {
     // Each group deduplicates on its own. To detect a different batch that reuses the idempotency
     // key, record the key in every group of the keyspace. A group that this batch does not write to
-    // gets a no-op (an empty Sweep) that carries the key.
+    // gets a no-op (an empty SweepDeleted) that carries the key.
     //
     // A split batch records a value derived from the idempotency key. The original value could
     // clash with the record that an earlier, unsplit batch has left in just one group.
     each.key = options.key.in_epoch(UINT64_MAX);
     for (const GroupId group : groups_of(parts.front().second.keyspace, {})) {
       if (std::ranges::find(parts, group, &std::pair<GroupId, Verb>::first) == parts.end()) {
-        send_control(group, Sweep{.limit = 0}, {.key = each.key, .timeout = each.timeout},
-                     [](const Result<Settled>&, const Origin&) {});
+        send_control(group, SweepDeleted{.limit = 0}, {.key = each.key, .timeout = each.timeout},
+                     [](const Result<AdminResult>&, const AnswerOrigin&) {});
       }
     }
   }
-  auto join = std::make_shared<Join<Verb>>();
+  auto join = std::make_shared<FanOut<Verb>>();
   join->done = std::move(done);
   join->left = parts.size();
   for (const auto& [group, part] : parts) {
-    propose(group, part_of(part), each,
-            [join](const auto& answer, const Origin& origin) { join->on_part(answer, origin); });
+    propose(group, part_of(part), each, [join](const auto& answer, const AnswerOrigin& origin) {
+      join->on_part(answer, origin);
+    });
   }
 }
 
-bool Api::shrinks(GroupId group, Checked<Put> command) {
+bool Api::shrinks(GroupId group, Validated<Put> command) {
   const LocalRead here = proposer_.read_here(group, ServiceId::kKv, {Consistency::kEventual, {}});
   const State* const state = typed<State>(here.machine);
   if (state == nullptr) {
@@ -311,8 +312,8 @@ bool Api::shrinks(GroupId group, Checked<Put> command) {
 // A request that the cache service sends carries the version of the cache settings by which it was
 // routed (state/routing.h). Returns true if this node's replica of `group` has the same version.
 // REQUIRES: that replica may serve reads.
-bool Api::is_current_here(GroupId group, const Routing& routing) {
-  const Hosted* const owner =
+bool Api::is_current_here(GroupId group, const RoutingHeader& routing) {
+  const AnyMachine* const owner =
       proposer_.read_here(group, routing.owner, {Consistency::kEventual, {}}).machine;
   return owner != nullptr && owner->epoch_of(routing.subject) == routing.epoch;
 }
@@ -424,17 +425,18 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
     places.emplace_back(group, part.keys.size());
     part.keys.push_back(key);
   }
-  auto all = std::make_shared<Gathered>(parts.size());
+  auto all = std::make_shared<GatheredAnswers>(parts.size());
   std::vector<GroupId> groups;
   for (const auto& [group, part] : parts) {
     groups.push_back(group);
   }
-  all->finish = [groups, places = std::move(places), done = std::move(done)](Gathered& it) mutable {
-    std::map<GroupId, Items> by_group;
+  all->finish = [groups, places = std::move(places),
+                 done = std::move(done)](GatheredAnswers& it) mutable {
+    std::map<GroupId, GetManyResult> by_group;
     for (size_t at = 0; at < groups.size() && it.failure.ok(); ++at) {
       (void)decode_part(it.answers[at], by_group[groups[at]], it.failure);
     }
-    Items items;
+    GetManyResult items;
     size_t bytes = 0;  // the response limit also applies to the sum of all groups
     for (const auto& [group, number] : places) {
       if (it.failure.ok() && number >= by_group[group].items.size()) {
@@ -452,7 +454,7 @@ void Api::get_many(const GetMany& query, const ReadOptions& options, DoneOf<GetM
   };
   // `merge` is called if the collected answers grow too large. Unlike a scan, get_many cannot
   // return a partial result, so the answers are freed and the request fails.
-  all->merge = [](Gathered& it) {
+  all->merge = [](GatheredAnswers& it) {
     it.failure = Status(Code::kTooLarge, kTooManyBytes);
     std::vector<std::string>(it.answers.size()).swap(it.answers);
     it.bytes = 0;
@@ -473,8 +475,8 @@ void Api::scan(const Scan& query, const ReadOptions& options, DoneOf<Scan> done)
     ask(groups.front(), *checked, options, std::move(done));
     return;
   }
-  auto all = std::make_shared<Gathered>(groups.size());
-  gather_pages(PagesOf<Page, Item>{page_bounds_of(query), {&Page::items, &Item::key}},
+  auto all = std::make_shared<GatheredAnswers>(groups.size());
+  gather_pages(PageCodec<ScanPage, Item>{page_bounds_of(query), {&ScanPage::items, &Item::key}},
                page_to(std::move(done)), *all);
   for (size_t at = 0; at < groups.size(); ++at) {
     gather(proposer_, *checked, options, all, {at, groups[at]});
@@ -504,8 +506,8 @@ void Api::indexes(const Indexes& query, const ReadOptions& options, DoneOf<Index
     return;
   }
   const std::vector<GroupId> groups = groups_of(query.keyspace, {});
-  auto all = std::make_shared<Gathered>(groups.size());
-  all->finish = [done = std::move(done)](Gathered& it) mutable {
+  auto all = std::make_shared<GatheredAnswers>(groups.size());
+  all->finish = [done = std::move(done)](GatheredAnswers& it) mutable {
     IndexList list;
     for (size_t at = 0; at < it.answers.size() && it.failure.ok(); ++at) {
       IndexList part;
@@ -532,9 +534,10 @@ void Api::find(const Find& query, const ReadOptions& options, DoneOf<Find> done)
     ask(groups.front(), *checked, options, std::move(done));
     return;
   }
-  auto all = std::make_shared<Gathered>(groups.size());
-  gather_pages(PagesOf<Hits, Hit>{page_bounds_of(query), {&Hits::hits, &Hit::place}},
-               page_to(std::move(done)), *all);
+  auto all = std::make_shared<GatheredAnswers>(groups.size());
+  gather_pages(
+      PageCodec<FindResult, IndexHit>{page_bounds_of(query), {&FindResult::hits, &IndexHit::place}},
+      page_to(std::move(done)), *all);
   for (size_t at = 0; at < groups.size(); ++at) {
     gather(proposer_, *checked, options, all, {at, groups[at]});
   }
@@ -546,12 +549,13 @@ void Api::stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> do
     return;
   }
   const std::vector<GroupId> groups = groups_of(query.keyspace, {});
-  auto join = std::make_shared<Join<Stats>>();
+  auto join = std::make_shared<FanOut<Stats>>();
   join->done = std::move(done);
   join->left = groups.size();
   for (const GroupId group : groups) {
-    ask(group, *checked, options,
-        [join](const Result<Usage>& usage, const Origin& origin) { join->on_part(usage, origin); });
+    ask(group, *checked, options, [join](const Result<Usage>& usage, const AnswerOrigin& origin) {
+      join->on_part(usage, origin);
+    });
   }
 }
 
@@ -565,7 +569,8 @@ void Api::changes(GroupId group, const Changes& query, const ReadOptions& option
   ask_one(group, query, options, std::move(done));
 }
 
-void Api::trail(GroupId group, const Trail& query, const ReadOptions& options, DoneOf<Trail> done) {
+void Api::trail(GroupId group, const ReadChangeFeed& query, const ReadOptions& options,
+                DoneOf<ReadChangeFeed> done) {
   ask_one(group, query, {options.mode, options.timeout}, std::move(done));
 }
 
@@ -587,11 +592,11 @@ void Api::define(KeyspaceId keyspace, const std::vector<GroupId>& partitions) {
 
 bool Api::has_absolute_expiry(const PutMany& command) {
   return std::ranges::any_of(command.items, [](const PutMany::Item& item) {
-    return item.lifetime.kind() == Lifetime::Kind::kUntil;
+    return item.lifetime.kind() == Expiration::Kind::kUntil;
   });
 }
 
-void Api::insert_fingerprint(Run run, size_t at, std::string& body) {
+void Api::insert_fingerprint(RedisBatch run, size_t at, std::string& body) {
   run.level = state::kFirstLevel;
   run.is_clock_skewed = false;
   std::string original = body.substr(at);
@@ -609,7 +614,7 @@ void Api::send_control(GroupId group, const Command& command, const WriteOptions
   }
   std::string body;
   const uint8_t level = encode(command, body);
-  send<Settled>(group, {body, level}, options, std::move(done));
+  send<AdminResult>(group, {body, level}, options, std::move(done));
 }
 
 GroupId Api::group_in(KeyspaceId keyspace, std::string_view key) const {
@@ -662,7 +667,7 @@ Status Api::permit(const Caller* caller, KeyspaceId keyspace, const redis::Comma
   if (caller == nullptr) {
     return Status::success();
   }
-  const Caller::Place place{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
+  const Caller::AccessScope place{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
   if ((command.flags & redis::kDangerous) != 0 && !caller->may(rights::kDangerous, place, "")) {
     return not_permitted(*caller, command.name, "");
   }
@@ -698,7 +703,7 @@ redis::Access Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t
   if (caller == nullptr) {
     return access;
   }
-  const Caller::Place place{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
+  const Caller::AccessScope place{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()};
   access.is_limited = !caller->may(redis::kReadWrite, place, "");
   if (with_grants) {
     access.user = caller->name();
@@ -713,28 +718,29 @@ redis::Access Api::access_of(const Caller* caller, KeyspaceId keyspace, uint16_t
 }
 
 void Api::propose_request(GroupId group, const Request& request, const WriteOptions& options,
-                          UniqueFunction<void(const RequestAnswer&, const Origin&)> done) {
-  const Operations operations(request);
+                          UniqueFunction<void(const RequestAnswer&, const AnswerOrigin&)> done) {
+  const RedisTranslator operations(request);
   run(group, operations.run(), options,
-      [decoder = operations.decoder(), done = std::move(done)](const Result<Ran>& ran,
-                                                               const Origin& origin) mutable {
+      [decoder = operations.decoder(), done = std::move(done)](const Result<BatchResult>& ran,
+                                                               const AnswerOrigin& origin) mutable {
         done(ran.ok() ? decoder.decode(*ran) : RequestAnswer(ran.status()), origin);
       });
 }
 
-void Api::run_query(GroupId group, const Run& query, const ReadOptions& options, DoneOf<Run> done) {
+void Api::run_query(GroupId group, const RedisBatch& query, const ReadOptions& options,
+                    DoneOf<RedisBatch> done) {
   if (const auto checked = admit(query, nullptr, done)) {
     ask(group, *checked, options, std::move(done));
   }
 }
 
-void Api::listen(GroupId group, const Listen& query, DoneOf<Listen> done) {
+void Api::listen(GroupId group, const RenewSubscriptions& query, DoneOf<RenewSubscriptions> done) {
   std::string body;
   encode(Query(query), body);
   proposer_.heartbeat({.group = group, .service = ServiceId::kKv, .mode = {}, .body = body},
                       [done = std::move(done)](const Status& status, std::string_view answer,
-                                               const Origin& origin) mutable {
-                        done(result_of<Settled>(status, answer), origin);
+                                               const AnswerOrigin& origin) mutable {
+                        done(result_of<AdminResult>(status, answer), origin);
                       });
 }
 

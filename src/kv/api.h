@@ -5,7 +5,7 @@
 // answer. The answer or the error is passed to a callback of this form, where T is the request's
 // Answer type:
 //
-//   done(const Result<T>& answer, const Origin&)
+//   done(const Result<T>& answer, const AnswerOrigin&)
 //
 // Commands on one key accept any callable and do not wrap it, so a callback with small captures
 // needs no allocation. A read is served directly from the local replica if its consistency level
@@ -52,7 +52,7 @@ struct WriteOptions {
   // The version of the cache region's settings that the sender used to route the request. The group
   // rejects the request if that version is stale (state/routing.h). Only the cache service sets
   // this field.
-  Routing routing = {};
+  RoutingHeader routing = {};
   bool is_internal = false;  // see state::Command::is_internal
 };
 
@@ -66,7 +66,7 @@ struct ReadOptions {
   ReadMode mode = {};
   Duration timeout = Duration::seconds(10);
   const Caller* caller = nullptr;  // see WriteOptions
-  Routing routing = {};            // see WriteOptions
+  RoutingHeader routing = {};      // see WriteOptions
 };
 
 // Decodes the answer of a group. Returns kCorrupted if it is not of type T.
@@ -122,17 +122,17 @@ class Api {
     if (state == nullptr || (!options.routing.none() && !is_current_here(group, options.routing))) {
       return ask(group, *checked, options, std::forward<F>(done));
     }
-    Found found{state->get(query.keyspace, query.key, here.now)};
+    GetResult found{state->get(query.keyspace, query.key, here.now)};
     if (!query.with_value) {
       found.item.value = {};
     }
     if (query.with_value && found.item.is_collection()) {
-      return done(Result<Found>(Status(Reason::kWrongType)), here.origin);
+      return done(Result<GetResult>(Status(Reason::kWrongType)), here.origin);
     }
     if (found.item.found()) {
-      done(Result<Found>(found), here.origin);
+      done(Result<GetResult>(found), here.origin);
     } else {
-      done(Result<Found>(Status(Reason::kNoSuchKey)), here.origin);
+      done(Result<GetResult>(Status(Reason::kNoSuchKey)), here.origin);
     }
   }
 
@@ -153,12 +153,13 @@ class Api {
   // and run_query() runs them as a read. listen() is the heartbeat that keeps a node's Pub/Sub
   // subscriptions alive.
   template <class F>
-  void run(GroupId group, const Run& command, const WriteOptions& options, F&& done) {
+  void run(GroupId group, const RedisBatch& command, const WriteOptions& options, F&& done) {
     if (const Status known = command.check_known(); !known.ok()) {
-      return done(Result<Ran>(Status(Code::kInvalidArgument, known.message())), Origin{});
+      return done(Result<BatchResult>(Status(Code::kInvalidArgument, known.message())),
+                  AnswerOrigin{});
     }
     if (proposer_.is_clock_skewed() && !command.is_clock_skewed) {
-      Run marked = command;
+      RedisBatch marked = command;
       marked.is_clock_skewed = true;
       return run(group, marked, options, std::forward<F>(done));
     }
@@ -166,8 +167,9 @@ class Api {
       propose(group, *checked, options, std::forward<F>(done));
     }
   }
-  void run_query(GroupId group, const Run& query, const ReadOptions& options, DoneOf<Run> done);
-  void listen(GroupId group, const Listen& query, DoneOf<Listen> done);
+  void run_query(GroupId group, const RedisBatch& query, const ReadOptions& options,
+                 DoneOf<RedisBatch> done);
+  void listen(GroupId group, const RenewSubscriptions& query, DoneOf<RenewSubscriptions> done);
 
   // --- Several keys --------------------------------------------------------------------------
 
@@ -211,15 +213,16 @@ class Api {
   void find(const Find& query, const ReadOptions& options, DoneOf<Find> done);
 
   // Reads the recent changes of one group in all keyspaces, without checking rights.
-  void trail(GroupId group, const Trail& query, const ReadOptions& options, DoneOf<Trail> done);
+  void trail(GroupId group, const ReadChangeFeed& query, const ReadOptions& options,
+             DoneOf<ReadChangeFeed> done);
 
   // ---- Keyspaces ------------------------------------------------------------------------------
 
   // Tells the Api which group stores each partition of a keyspace. With an empty list, the keys are
   // spread over all groups by hash slot. Call it before any other call that names the keyspace.
   void define(KeyspaceId keyspace, const std::vector<GroupId>& partitions);
-  // Sends an internal command (SetKeyspace, SetCompression, DropKeyspace, Release, Forget, Sweep or
-  // Shrink) to one group, without checking rights.
+  // Sends an internal command (SetKeyspace, SetCompression, DropKeyspace, AcknowledgePops,
+  // DropSubscriptions, SweepDeleted or SetEvictionTarget) to one group, without checking rights.
   void send_control(GroupId group, const Command& command, const WriteOptions& options,
                     DoneOf<SetKeyspace> done);
 
@@ -245,24 +248,24 @@ class Api {
 
  private:
   // Checks the caller's rights and the limits of the request. On failure, it calls `done` with the
-  // error and returns nullopt. The functions that route and send a request take a Checked<V>, so
+  // error and returns nullopt. The functions that route and send a request take a Validated<V>, so
   // that the limits cannot be left unchecked by mistake.
   template <class V, class F>
-  [[nodiscard]] static std::optional<Checked<V>> admit(const V& verb, const Caller* caller,
-                                                       F& done) {
+  [[nodiscard]] static std::optional<Validated<V>> admit(const V& verb, const Caller* caller,
+                                                         F& done) {
     const Status allowed = kv::permit(caller, verb);
-    const Result<Checked<V>> checked = Checked<V>::of(verb);
+    const Result<Validated<V>> checked = Validated<V>::of(verb);
     if (!allowed.ok() || !checked.ok()) {
-      done(Result<typename V::Answer>(allowed.ok() ? checked.status() : allowed), Origin{});
+      done(Result<typename V::Answer>(allowed.ok() ? checked.status() : allowed), AnswerOrigin{});
       return std::nullopt;
     }
     return *checked;
   }
   template <class Single>
-  [[nodiscard]] GroupId route(Checked<Single> verb) const {
+  [[nodiscard]] GroupId route(Validated<Single> verb) const {
     return group_of(verb->keyspace, verb->key);
   }
-  [[nodiscard]] GroupId route(Checked<RateLimit> verb) const {
+  [[nodiscard]] GroupId route(Validated<RateLimit> verb) const {
     return group_of(verb->keyspace, verb->name);
   }
 
@@ -270,10 +273,11 @@ class Api {
   // overload sends them as Redis commands, and converts the replies back to the typed answer.
   template <class V, class F>
   requires kIsRequest<V>
-  void propose(GroupId group, Checked<V> checked, const WriteOptions& options, F&& done) {
+  void propose(GroupId group, Validated<V> checked, const WriteOptions& options, F&& done) {
     propose_request(
         group, *checked, options,
-        [done = std::forward<F>(done)](const RequestAnswer& answer, const Origin& origin) mutable {
+        [done = std::forward<F>(done)](const RequestAnswer& answer,
+                                       const AnswerOrigin& origin) mutable {
           using T = typename V::Answer;
           const T* const fields = std::get_if<T>(&answer);
           done(fields != nullptr ? Result<T>(*fields) : Result<T>(std::get<Status>(answer)),
@@ -281,21 +285,21 @@ class Api {
         });
   }
   void propose_request(GroupId group, const Request& request, const WriteOptions& options,
-                       UniqueFunction<void(const RequestAnswer&, const Origin&)> done);
+                       UniqueFunction<void(const RequestAnswer&, const AnswerOrigin&)> done);
   template <class V, class F>
-  void propose(GroupId group, Checked<V> checked, const WriteOptions& options, F&& done) {
+  void propose(GroupId group, Validated<V> checked, const WriteOptions& options, F&& done) {
     const V& command = *checked;
     if (proposer_.is_short_of_memory(ServiceId::kKv) &&
         ((may_grow(command) && !shrinks(group, checked)) ||
          (!proposer_.has_memory_reserve() && (uses_reserve(command) || !options.fence.none())))) {
-      return done(Result<typename V::Answer>(Status(Reason::kShortOfMemory)), Origin{});
+      return done(Result<typename V::Answer>(Status(Reason::kShortOfMemory)), AnswerOrigin{});
     }
     if (has_absolute_expiry(command) && proposer_.is_clock_skewed()) {
       // An absolute expiry time needs an accurate clock. The error must be retryable. The clock
       // also counts as skewed for a moment after a restart, when a client may be retrying a write
       // that was applied before the restart.
       const Status refusal(Code::kUnavailable, redis::parse_error(redis::kClockSkewed).message());
-      return done(Result<typename V::Answer>(refusal), Origin{});
+      return done(Result<typename V::Answer>(refusal), AnswerOrigin{});
     }
     // Move the buffer out of scratch_ while it is in use, because a callback may reenter this
     // function.
@@ -305,16 +309,16 @@ class Api {
     const size_t routing_bytes = body.size();
     if (!options.fence.none()) {
       if (Status status = begin<V>(options, body); !status.ok()) {
-        return done(Result<typename V::Answer>(std::move(status)), Origin{});
+        return done(Result<typename V::Answer>(std::move(status)), AnswerOrigin{});
       }
     }
-    if constexpr (std::is_same_v<V, Run>) {
+    if constexpr (std::is_same_v<V, RedisBatch>) {
       if ((command.level != state::kFirstLevel || command.is_clock_skewed) && !options.key.none()) {
         insert_fingerprint(command, routing_bytes, body);
       }
     }
     uint8_t level = 0;
-    if constexpr (std::is_same_v<V, Put> || std::is_same_v<V, Run>) {
+    if constexpr (std::is_same_v<V, Put> || std::is_same_v<V, RedisBatch>) {
       level = encode(command, body);
     } else {
       level = encode(Command(command), body);
@@ -323,36 +327,38 @@ class Api {
     scratch_ = std::move(body);
   }
   // A group checks that a retry with an idempotency key equals the original request. But the node
-  // may set Run::level and Run::is_clock_skewed differently in a retry. So this inserts a hash of
-  // the other fields of `run` into `body` at offset `at`, and the group compares that hash (see
-  // "stand-in" in state/batch.h).
-  // REQUIRES: `body` has the routing and fence prefixes, but not yet the encoded Run.
-  static void insert_fingerprint(Run run, size_t at, std::string& body);
+  // may set RedisBatch::level and RedisBatch::is_clock_skewed differently in a retry. So this
+  // inserts a hash of the other fields of `run` into `body` at offset `at`, and the group compares
+  // that hash (see "stand-in" in state/batch.h). REQUIRES: `body` has the routing and fence
+  // prefixes, but not yet the encoded RedisBatch.
+  static void insert_fingerprint(RedisBatch run, size_t at, std::string& body);
   // True if the Put replaces a value by one that is no larger, judging by the local replica. Such a
   // write is allowed even while the node is short of memory.
-  [[nodiscard]] bool shrinks(GroupId group, Checked<Put> command);
+  [[nodiscard]] bool shrinks(GroupId group, Validated<Put> command);
   [[nodiscard]] static bool shrinks(GroupId, const auto&) { return false; }
   // True for commands that add only a little data. A node that is short of memory has a reserve for
   // such commands, and rejects them only when the reserve is used up. A command with a fencing
   // token needs the reserve too (see propose()), because the group stores the token.
-  [[nodiscard]] static bool uses_reserve(const Run& command) { return command.uses_reserve(); }
+  [[nodiscard]] static bool uses_reserve(const RedisBatch& command) {
+    return command.uses_reserve();
+  }
   [[nodiscard]] static bool uses_reserve(const RateLimit&) { return true; }
   [[nodiscard]] static bool uses_reserve(const auto&) { return false; }
   // True if the command gives an expiry as an absolute time instead of a TTL. It is always false
-  // for a batch of Redis commands (a Run), because each Redis command checks its own expiry
+  // for a batch of Redis commands (a RedisBatch), because each Redis command checks its own expiry
   // arguments.
   [[nodiscard]] static bool has_absolute_expiry(const Put& command) {
-    return command.lifetime.kind() == Lifetime::Kind::kUntil;
+    return command.lifetime.kind() == Expiration::Kind::kUntil;
   }
   [[nodiscard]] static bool has_absolute_expiry(const PutMany& command);
   [[nodiscard]] static bool has_absolute_expiry(const auto&) { return false; }
-  [[nodiscard]] bool is_current_here(GroupId group, const Routing& routing);
-  struct Encoded {
+  [[nodiscard]] bool is_current_here(GroupId group, const RoutingHeader& routing);
+  struct EncodedCommand {
     std::string_view bytes;
     uint8_t level;  // the format version that every replica must support to decode it
   };
   template <class T, class F>
-  void send(GroupId group, const Encoded& command, const WriteOptions& options, F&& done) {
+  void send(GroupId group, const EncodedCommand& command, const WriteOptions& options, F&& done) {
     // The active level enables the limits that older releases lack (ApplyContext::level).
     const state::Command proposal = {.group = group,
                                      .service = ServiceId::kKv,
@@ -363,11 +369,12 @@ class Api {
                                      .level = std::max(command.level, proposer_.active_level()),
                                      .is_internal = options.is_internal};
     auto on_answer = [done = std::forward<F>(done)](const Status& status, std::string_view answer,
-                                                    const Origin& origin) mutable {
+                                                    const AnswerOrigin& origin) mutable {
       done(result_of<T>(status, answer), origin);
     };
     // Commands with kOwnSession need not keep their order.
-    if (std::same_as<T, Settled> && options.is_internal && options.session == state::kOwnSession) {
+    if (std::same_as<T, AdminResult> && options.is_internal &&
+        options.session == state::kOwnSession) {
       proposer_.propose_despite_overload(proposal, std::move(on_answer));
     } else {
       proposer_.propose(proposal, std::move(on_answer));
@@ -389,7 +396,7 @@ class Api {
     return Status::success();
   }
   template <class Verb, class F>
-  void ask(GroupId group, Checked<Verb> query, const ReadOptions& options, F&& done) {
+  void ask(GroupId group, Validated<Verb> query, const ReadOptions& options, F&& done) {
     using T = typename Verb::Answer;
     std::string body;
     begin_routed(options.routing, body);
@@ -405,7 +412,7 @@ class Api {
                      .timeout = options.timeout,
                      .user = user_hash_of(options.caller)},
                     [done = std::forward<F>(done)](const Status& status, std::string_view answer,
-                                                   const Origin& origin) mutable {
+                                                   const AnswerOrigin& origin) mutable {
                       done(result_of<T>(status, answer), origin);
                     });
   }
@@ -421,7 +428,7 @@ class Api {
   template <class Verb>
   void split_keys(const Verb& command, const WriteOptions& options, DoneOf<Verb> done);
   template <class Verb>
-  struct Join;
+  struct FanOut;
   template <class Verb>
   void split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOptions& options,
                    DoneOf<Verb> done);

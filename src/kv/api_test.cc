@@ -21,7 +21,7 @@ class ApiTest : public ::testing::Test {
   std::string put(std::string_view key, std::string_view value, const WriteOptions& options = {}) {
     std::string said = "nothing";
     api.write(Put{.key = key, .value = value}, options,
-              [&](const Result<Written>& written, const Origin&) {
+              [&](const Result<PutResult>& written, const AnswerOrigin&) {
                 said = written.ok() ? "version " + std::to_string(written->version)
                                     : written.status().to_string();
               });
@@ -29,7 +29,7 @@ class ApiTest : public ::testing::Test {
   }
   std::string get(std::string_view key) {
     std::string said = "nothing";
-    api.get({.key = key}, {}, [&](const Result<Found>& found, const Origin&) {
+    api.get({.key = key}, {}, [&](const Result<GetResult>& found, const AnswerOrigin&) {
       said = found.ok() ? std::string(found->item.value) : found.status().to_string();
     });
     return said;
@@ -41,7 +41,7 @@ class ApiTest : public ::testing::Test {
       command.items.push_back({.key = key, .value = key});
     }
     Status said;
-    api.put_many(command, options, [&](const Result<Stored>& stored, const Origin&) {
+    api.put_many(command, options, [&](const Result<PutManyResult>& stored, const AnswerOrigin&) {
       said = stored.status();
       count = stored.ok() ? stored->count : 0;
     });
@@ -53,7 +53,7 @@ class ApiTest : public ::testing::Test {
     std::string resume;
     for (int page = 0; page < 10'000; ++page) {
       bool ended = false;
-      api.scan(query, {}, [&](const Result<Page>& answer, const Origin&) {
+      api.scan(query, {}, [&](const Result<ScanPage>& answer, const AnswerOrigin&) {
         EXPECT_TRUE(answer.ok()) << answer.status().to_string();
         for (const Item& item : answer->items) {
           keys.emplace_back(item.key);
@@ -104,9 +104,10 @@ TEST_F(ApiTest, a_direct_read_and_a_query_return_the_same_value) {
 TEST_F(ApiTest, command_errors_and_environment_errors_are_both_returned_as_a_status) {
   put("a", "1");
   std::string said;
-  api.write(
-      Increment{.key = "a", .delta = INT64_MAX}, {},
-      [&](const Result<Counted>& result, const Origin&) { said = result.status().to_string(); });
+  api.write(Increment{.key = "a", .delta = INT64_MAX}, {},
+            [&](const Result<IncrementResult>& result, const AnswerOrigin&) {
+              said = result.status().to_string();
+            });
   EXPECT_EQ(said, "precondition_failed: increment or decrement would overflow");
   cluster.weather[api.group_of("a")] = Status(Code::kUnavailable, "no leader");
   EXPECT_EQ(put("a", "2"), "unavailable: no leader");
@@ -131,7 +132,7 @@ TEST_F(ApiTest, a_batch_is_one_command_per_group) {
   }
   query.keys.push_back("none");
   size_t found = 0;
-  api.get_many(query, {}, [&](const Result<Items>& items, const Origin&) {
+  api.get_many(query, {}, [&](const Result<GetManyResult>& items, const AnswerOrigin&) {
     ASSERT_TRUE(items.ok());
     ASSERT_EQ(items->items.size(), 501u);
     for (size_t at = 0; at < 500; ++at) {
@@ -140,9 +141,10 @@ TEST_F(ApiTest, a_batch_is_one_command_per_group) {
     EXPECT_FALSE(items->items[500].found());
   });
   EXPECT_EQ(found, 500u);
-  api.delete_many({.keys = query.keys}, {}, [&](const Result<Removed>& removed, const Origin&) {
-    EXPECT_EQ(removed->count, 500u);
-  });
+  api.delete_many({.keys = query.keys}, {},
+                  [&](const Result<DeleteResult>& removed, const AnswerOrigin&) {
+                    EXPECT_EQ(removed->count, 500u);
+                  });
 }
 
 TEST_F(ApiTest, the_answer_to_a_batch_is_limited_wherever_its_keys_live) {
@@ -156,9 +158,10 @@ TEST_F(ApiTest, the_answer_to_a_batch_is_limited_wherever_its_keys_live) {
   ASSERT_GT(groups.size(), 1u);
   const auto code_of = [this](const std::vector<std::string_view>& asked) {
     Code code = Code::kInternal;
-    api.get_many({.keys = asked}, {}, [&code](const Result<Items>& result, const Origin&) {
-      code = result.status().code();
-    });
+    api.get_many({.keys = asked}, {},
+                 [&code](const Result<GetManyResult>& result, const AnswerOrigin&) {
+                   code = result.status().code();
+                 });
     return code;
   };
   EXPECT_EQ(code_of({keys[0], keys[1]}), Code::kOk);
@@ -177,7 +180,7 @@ TEST_F(ApiTest, a_batch_done_in_part_is_an_unknown_outcome_that_a_retry_complete
   EXPECT_EQ(count, 100u);
   cluster.reads_here = false;
   api.get_many({.keys = {keys.begin(), keys.end()}}, {},
-               [&](const Result<Items>& items, const Origin&) {
+               [&](const Result<GetManyResult>& items, const AnswerOrigin&) {
                  for (const Item& item : items->items) {
                    EXPECT_EQ(item.version, 1u);
                  }
@@ -197,7 +200,9 @@ TEST_F(ApiTest, an_atomic_operation_must_stay_within_one_group) {
   EXPECT_TRUE(put_many({"{t}a", "{t}b"}, {}, true).ok());
   EXPECT_EQ(put_many({"{t}b", "{t}c"}, {}, true).code(), Code::kAlreadyExists);
   Status said;
-  const auto done = [&](const Result<TxnDone>& result, const Origin&) { said = result.status(); };
+  const auto done = [&](const Result<TxnResult>& result, const AnswerOrigin&) {
+    said = result.status();
+  };
   api.txn({.keyspace = {},
            .compares = {{.key = "{t}a"}},
            .then = {Put{.key = "{t}b", .value = "1"}},
@@ -230,7 +235,8 @@ struct ManyGroups final : Proposer {
     const std::string value(limits::kValueBytesMax, 'v');
     const Item item{.key = key, .value = value, .version = 1};
     std::string answer;
-    encode(query.body.starts_with(many) ? Answer(Items{{item}}) : Answer(Page{.items = {item}}),
+    encode(query.body.starts_with(many) ? Answer(GetManyResult{{item}})
+                                        : Answer(ScanPage{.items = {item}}),
            answer);
     done({}, answer, {});
     bytes_max = std::max(bytes_max, mallinfo2().uordblks);
@@ -251,7 +257,7 @@ TEST(kv_api, memory_for_responses_does_not_grow_with_the_number_of_groups) {
   Api api(groups);
   const size_t before = mallinfo2().uordblks;
   std::vector<std::string> found;
-  api.scan({.range = {}}, {}, [&](const Result<Page>& page, const Origin&) {
+  api.scan({.range = {}}, {}, [&](const Result<ScanPage>& page, const AnswerOrigin&) {
     EXPECT_TRUE(page.ok()) << page.status().to_string();
     for (const Item& item : page->items) {
       found.emplace_back(item.key);
@@ -271,7 +277,7 @@ TEST(kv_api, memory_for_responses_does_not_grow_with_the_number_of_groups) {
     }
   }
   ASSERT_GT(asked.size(), 50u);
-  api.get_many(query, {}, [&](const Result<Items>& result, const Origin&) {
+  api.get_many(query, {}, [&](const Result<GetManyResult>& result, const AnswerOrigin&) {
     EXPECT_EQ(result.status().code(), Code::kTooLarge);
   });
   EXPECT_LT(groups.bytes_max - before, 8 * limits::kRequestBytesMax);
@@ -292,12 +298,12 @@ TEST_F(ApiTest, a_prefix_with_a_hash_tag_queries_only_one_group) {
 
 TEST_F(ApiTest, ranges_are_removed_in_all_groups_and_stats_are_sums) {
   ASSERT_TRUE(put_many(many_keys(200)).ok());
-  api.stats({}, {}, [](const Result<Usage>& usage, const Origin&) {
+  api.stats({}, {}, [](const Result<Usage>& usage, const AnswerOrigin&) {
     EXPECT_EQ(usage->keys, 200u);
     EXPECT_EQ(usage->bytes, 200u * 14);
   });
   api.delete_range({.range = {}, .limit = 0}, {},
-                   [](const Result<Removed>& removed, const Origin&) {
+                   [](const Result<DeleteResult>& removed, const AnswerOrigin&) {
                      EXPECT_EQ(removed->count, 200u);
                      EXPECT_FALSE(removed->more);
                    });
@@ -307,20 +313,22 @@ TEST_F(ApiTest, ranges_are_removed_in_all_groups_and_stats_are_sums) {
 TEST_F(ApiTest, a_scan_reports_the_staleness_of_its_stalest_group) {
   put("a", "1");
   cluster.staleness = Duration::millis(5);
-  api.scan({}, {}, [](const Result<Page>&, const Origin& origin) {
+  api.scan({}, {}, [](const Result<ScanPage>&, const AnswerOrigin& origin) {
     EXPECT_EQ(origin.staleness, Duration::millis(5));
   });
 }
 
 TEST_F(ApiTest, rate_limits_and_change_queries_go_to_a_single_group) {
   bool allowed = false;
-  api.write(RateLimit{.name = "login"}, {},
-            [&](const Result<Rated>& rated, const Origin&) { allowed = rated->allowed; });
+  api.write(
+      RateLimit{.name = "login"}, {},
+      [&](const Result<RateLimitResult>& rated, const AnswerOrigin&) { allowed = rated->allowed; });
   EXPECT_TRUE(allowed);
   put("a", "1");
   size_t seen = 0;
-  api.changes(api.group_of("a"), {}, {},
-              [&](const Result<ChangeList>& list, const Origin&) { seen = list->changes.size(); });
+  api.changes(api.group_of("a"), {}, {}, [&](const Result<ChangeList>& list, const AnswerOrigin&) {
+    seen = list->changes.size();
+  });
   EXPECT_EQ(seen, 1u);
 }
 

@@ -21,7 +21,7 @@ inline constexpr Rule kPutItems = {
 inline constexpr Rule kTxnPart = {.max = limits::kBatchItemsMax};
 
 struct PutMany {
-  using Answer = Stored;
+  using Answer = PutManyResult;
   static constexpr Verb kVerb = {
       .name = "put_many",
       .text = "Store many keys in one request.",
@@ -38,7 +38,7 @@ struct PutMany {
   struct Item {
     std::string_view key = {};
     std::string_view value = {};
-    Lifetime lifetime = {};
+    Expiration lifetime = {};
     static void fields(auto& self, auto& io) {
       io("key", self.key, kKeyName);
       io("value", self.value, kNewValue);
@@ -58,7 +58,7 @@ struct PutMany {
 };
 
 struct DeleteMany {
-  using Answer = Removed;
+  using Answer = DeleteResult;
   using Response = CountResponse;
   static constexpr Verb kVerb = {.name = "delete_many",
                                  .text = "Delete many keys.",
@@ -75,7 +75,7 @@ struct DeleteMany {
 };
 
 struct TouchMany {
-  using Answer = Touched;
+  using Answer = TouchResult;
   using Response = CountResponse;
   static constexpr Verb kVerb = {.name = "touch_many",
                                  .text = "Set or remove the TTL of many keys.",
@@ -84,7 +84,7 @@ struct TouchMany {
                                  .said = "{count} touched",
                                  .details = "Give either 'ttl' or 'persist'."};
   KeyspaceId keyspace = {};
-  Lifetime lifetime = {};
+  Expiration lifetime = {};
   std::vector<std::string_view> keys = {};
   static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
@@ -96,7 +96,7 @@ struct TouchMany {
 
 // Removes at most `limit` keys from the front of the range; the answer says if more are left.
 struct DeleteRange {
-  using Answer = Removed;
+  using Answer = DeleteResult;
   using Response = RangeResponse;
   static constexpr Verb kVerb = {.name = "delete_range",
                                  .text = "Delete keys by prefix or range, in small steps.",
@@ -123,11 +123,17 @@ struct DeleteRange {
 
 struct Compare {
   // The property of the key that is compared. kEnds is its expiry time (see Item::ends()).
-  enum class What : uint8_t { kVersion = 0, kCreated = 1, kModified = 2, kValue = 3, kEnds = 4 };
+  enum class Property : uint8_t {
+    kVersion = 0,
+    kCreated = 1,
+    kModified = 2,
+    kValue = 3,
+    kEnds = 4
+  };
   enum class Relation : uint8_t { kEqual = 0, kNotEqual = 1, kLess = 2, kGreater = 3 };
   std::string_view key = {};
   // For a missing key, all numeric properties are 0, and the value is unequal to any value.
-  What what = What::kVersion;
+  Property what = Property::kVersion;
   Relation relation = Relation::kEqual;
   uint64_t number = 0;
   std::string_view value = {};
@@ -135,7 +141,7 @@ struct Compare {
     io("key", self.key, kKeyName);
     io("what", self.what);
     io("relation", self.relation);
-    if (self.what == What::kValue) {
+    if (self.what == Property::kValue) {
       io("value", self.value);
     } else {
       io("number", self.number);
@@ -149,7 +155,7 @@ struct Compare {
 // whole transaction is undone, as with this server's MULTI. An operation that fails for any other
 // reason changes nothing, and the other operations still take effect.
 struct Txn {
-  using Answer = TxnDone;
+  using Answer = TxnResult;
   static constexpr Verb kVerb = {"transact", "Run several operations atomically."};
   using Op = std::variant<Get, Put, Delete, Touch, Increment, Append, SetRange>;
   KeyspaceId keyspace = {};  // the keyspace of the compares and of all operations
@@ -181,7 +187,7 @@ inline constexpr Rule kSettingsRevision = {.min = 1};
 
 // Sends a group the settings of a keyspace. The limits are this group's share of the quota.
 struct SetKeyspace {
-  using Answer = Settled;
+  using Answer = AdminResult;
   KeyspaceId keyspace = {};
   // The version of the settings. A group that already has this version or a newer one ignores the
   // command.
@@ -200,7 +206,7 @@ struct SetKeyspace {
 // Sets the size threshold for compressing a keyspace's values. A value is stored compressed only if
 // compression makes it at least one eighth smaller.
 struct SetCompression {
-  using Answer = Settled;
+  using Answer = AdminResult;
   KeyspaceId keyspace = {};
   // The version of the settings, starting at 1. A group ignores the command if it has already
   // applied a SetCompression with this version or a newer one.
@@ -217,7 +223,7 @@ struct SetCompression {
 // Rejects all later writes to the keyspace, and removes its data incrementally. This is permanent:
 // keyspace numbers are never reused.
 struct DropKeyspace {
-  using Answer = Settled;
+  using Answer = AdminResult;
   KeyspaceId keyspace = {};
   static void fields(auto& self, auto& io) { io("keyspace", self.keyspace, kNotDefault); }
   bool operator==(const DropKeyspace&) const = default;
@@ -226,7 +232,7 @@ struct DropKeyspace {
 // Creates a secondary index on the JSON field `path`. It covers each key whose value is JSON and
 // has a scalar in that field. Fails with already_exists if a different index has the same name.
 struct CreateIndex {
-  using Answer = Settled;
+  using Answer = AdminResult;
   using Response = ChangedResponse;
   static constexpr Verb kVerb = {.name = "create_index",
                                  .text = "Create an index on a field of JSON values.",
@@ -258,7 +264,7 @@ struct CreateIndex {
 
 // Drops an index. Queries stop seeing it at once, and its entries are removed in the background.
 struct DropIndex {
-  using Answer = Settled;
+  using Answer = AdminResult;
   using Response = ChangedResponse;
   static constexpr Verb kVerb = {.name = "drop_index",
                                  .text = "Drop an index.",
@@ -279,7 +285,7 @@ struct DropIndex {
 // Builds or removes index entries, and erases the data of dropped keyspaces, for at most `limit`
 // steps. The leader proposes this command repeatedly while such work is left.
 struct Cleanup {
-  using Answer = Settled;
+  using Answer = AdminResult;
   uint64_t limit = 0;
   static void fields(auto& self, auto& io) { io("limit", self.limit); }
   bool operator==(const Cleanup&) const = default;
@@ -287,7 +293,7 @@ struct Cleanup {
 
 // Removes the records that have expired by the time `through`. The leader proposes this command.
 struct ExpireDue {
-  using Answer = Expired;
+  using Answer = ExpireResult;
   Stamp through = {};
   uint64_t limit = 0;
   static void fields(auto& self, auto& io) {
@@ -301,7 +307,7 @@ struct ExpireDue {
 
 namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 5> kNamesOf<kv::Compare::What> = {
+inline constexpr std::array<std::string_view, 5> kNamesOf<kv::Compare::Property> = {
     "version", "created", "modified", "value", "ends"};
 template <>
 inline constexpr std::array<std::string_view, 4> kNamesOf<kv::Compare::Relation> = {

@@ -22,10 +22,10 @@ namespace quorate::kv {
 
 class ChangeLog {
  public:
-  struct Mark {
+  struct Savepoint {
     Revision revision;
-    History::Mark history;
-    History::Mark messages;
+    ChangeHistory::Savepoint history;
+    ChangeHistory::Savepoint messages;
   };
 
   explicit ChangeLog(size_t history_bytes_max = limits::kKvHistoryBytesMax)
@@ -41,7 +41,7 @@ class ChangeLog {
   }
   // Assigns the next revision and the current command's timestamp to the change, and appends it to
   // the history.
-  void append(History::Entry&& entry) {
+  void append(ChangeHistory::Entry&& entry) {
     entry.change.revision = ++revision_;
     entry.at = at_;
     if (is_speculating_) {
@@ -72,7 +72,7 @@ class ChangeLog {
   // execution). Watchers must not see those changes, so they get revisions but are not written to
   // the history. The caller must roll them back afterwards (see return_to()).
   void set_speculating(bool is_speculating) { is_speculating_ = is_speculating; }
-  void return_to(const Mark& mark) {
+  void return_to(const Savepoint& mark) {
     revision_ = mark.revision;
     history_.return_to(mark.history);
     messages_.return_to(mark.messages);
@@ -84,13 +84,13 @@ class ChangeLog {
     messages_.reset(revision);
   }
 
-  [[nodiscard]] Mark mark() const { return {revision_, history_.mark(), messages_.mark()}; }
+  [[nodiscard]] Savepoint mark() const { return {revision_, history_.mark(), messages_.mark()}; }
   [[nodiscard]] Revision revision() const { return revision_; }
-  [[nodiscard]] const History& history() const { return history_; }
+  [[nodiscard]] const ChangeHistory& history() const { return history_; }
   // The history of Pub/Sub messages, which is kept apart from history(). It includes the events
   // that end subscriptions: kForgotten (a subscribed node is gone) and kDrop (a keyspace was
   // dropped).
-  [[nodiscard]] const History& messages() const { return messages_; }
+  [[nodiscard]] const ChangeHistory& messages() const { return messages_; }
   // The time of the current command.
   [[nodiscard]] Stamp at() const { return at_; }
   // A counter that grows with each Pub/Sub message, and with each change that may unblock a waiting
@@ -103,8 +103,8 @@ class ChangeLog {
   Stamp at_;
   uint64_t wake_count_ = 0;
   bool is_speculating_ = false;
-  History history_;
-  History messages_;
+  ChangeHistory history_;
+  ChangeHistory messages_;
 };
 
 }  // namespace quorate::kv

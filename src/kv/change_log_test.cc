@@ -10,7 +10,7 @@ namespace {
 
 std::string logged_keys(const ChangeLog& log) {
   std::string keys;
-  log.history().visit(log.history().begin(), [&](const History::Entry& entry) {
+  log.history().visit(log.history().begin(), [&](const ChangeHistory::Entry& entry) {
     keys += std::string(entry.change.key) + std::to_string(entry.change.revision.value()) + "@" +
             std::to_string(entry.at.micros()) + " ";
     return true;
@@ -33,7 +33,7 @@ TEST(kv_change_log, a_change_gets_the_next_revision_and_the_time_of_its_command)
 TEST(kv_change_log, speculative_changes_never_reach_the_history) {
   ChangeLog log;
   log.note({}, {.key = "a"});
-  const ChangeLog::Mark mark = log.mark();
+  const ChangeLog::Savepoint mark = log.mark();
   log.set_speculating(true);
   log.note({}, {.key = "b"});
   EXPECT_EQ(log.revision(), Revision(2));

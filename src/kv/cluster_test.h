@@ -93,7 +93,7 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
     state::Command command;
     command.service = ServiceId::kMeta;
     command.body = body;
-    propose(command, [](const Status& status, std::string_view, const Origin&) {
+    propose(command, [](const Status& status, std::string_view, const AnswerOrigin&) {
       ASSERT_TRUE(status.ok()) << status.to_string();
     });
   }

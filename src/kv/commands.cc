@@ -52,22 +52,22 @@ Result<std::string> ordered(const std::optional<std::string_view>& value, const 
 // ---- bytes --------------------------------------------------------------------------------------
 
 uint8_t encode(const Command& command, std::string& out) {
-  const Run* const run = run_of(command);
+  const RedisBatch* const run = run_of(command);
   return std::max(write_verb<Command>(command, out), run == nullptr ? uint8_t{0} : run->level);
 }
 uint8_t encode(const Put& put, std::string& out) { return write_verb<Command>(put, out); }
-uint8_t encode(const Run& run, std::string& out) {
+uint8_t encode(const RedisBatch& run, std::string& out) {
   return std::max(write_verb<Command>(run, out), run.level);
 }
 void encode(const Query& query, std::string& out) { (void)write_verb<Query>(query, out); }
 void encode(const Get& get, std::string& out) { (void)write_verb<Query>(get, out); }
 
-const Run* run_of(const Command& command) {
+const RedisBatch* run_of(const Command& command) {
   const auto* const fenced = std::get_if<Fenced>(&command);
   if (fenced == nullptr) {
-    return std::get_if<Run>(&command);
+    return std::get_if<RedisBatch>(&command);
   }
-  return std::get_if<Run>(&fenced->op);
+  return std::get_if<RedisBatch>(&fenced->op);
 }
 
 void begin_fenced(const Fence& fence, std::string& out) {
@@ -84,7 +84,7 @@ bool decode(std::string_view bytes, Put& put) {
     return false;
   }
   FromBytes(reader).decode_into(put);
-  return reader.done() && Fits::fits(put, kAnyValue);
+  return reader.done() && LimitChecker::fits(put, kAnyValue);
 }
 
 bool decode_key(std::string_view bytes, KeyspaceId& keyspace, std::string_view& key) {
@@ -99,10 +99,10 @@ bool decode_key(std::string_view bytes, KeyspaceId& keyspace, std::string_view& 
 
 void encode(const Answer& answer, std::string& out) { write_answer(answer, out); }
 
-void encode(const Written& written, std::string& out) {
+void encode(const PutResult& written, std::string& out) {
   ShortWriter<64> numbers;
   numbers.u8(static_cast<uint8_t>(Code::kOk));
-  numbers.u8(position_of<Written, Answer>());
+  numbers.u8(position_of<PutResult, Answer>());
   numbers.id(written.revision);
   numbers.varint(written.version);
   numbers.varint(written.value_bytes);
@@ -114,7 +114,7 @@ Answer decode_answer(std::string_view bytes) { return read_answer<Answer>(bytes)
 
 // ---- limits -------------------------------------------------------------------------------------
 
-FieldError Lifetime::expiry_error() const {
+FieldError Expiration::expiry_error() const {
   if (kind_ == Kind::kFor) {
     if (micros_ <= 0 || micros_ > limits::kTtlMillisMax * 1'000) {
       return invalid("a TTL must be positive and at most a hundred years");
@@ -136,14 +136,14 @@ FieldError SetRange::error() const {
 
 // Only the total size is checked here. The arguments of each Redis command are checked when it
 // runs.
-FieldError Run::error() const {
+FieldError RedisBatch::error() const {
   if (commands.size() + otherwise.size() + answer.size() > limits::kRequestBytesMax) {
     return too_large("the commands exceed the size limit of a request");
   }
   return FieldError();
 }
 
-Status Run::check_known() const {
+Status RedisBatch::check_known() const {
   if (level > state::kFormatLevel) {
     return Status(Code::kCorrupted, "Redis commands of format level " + std::to_string(level));
   }
@@ -156,17 +156,17 @@ Status Run::check_known() const {
   return Status::success();
 }
 
-bool Run::may_grow() const {
+bool RedisBatch::may_grow() const {
   const auto is_harmless = [](redis::Arguments words) {
     std::string error;
     const redis::Command* const command = redis::find_command(words, error);
     return command == nullptr || !redis::may_grow(*command);
   };
-  return !(is_speculative && growth != Growth::kAny) &&
+  return !(is_speculative && growth != GrowthPolicy::kAny) &&
          (!all_commands(commands, is_harmless) || !all_commands(otherwise, is_harmless));
 }
 
-bool Run::uses_reserve() const {
+bool RedisBatch::uses_reserve() const {
   const auto needs_none = [](redis::Arguments words) {
     std::string error;
     const redis::Command* const command = redis::find_command(words, error);
@@ -211,7 +211,7 @@ FieldError CreateIndex::error() const {
   return FieldError();
 }
 
-Stamp Lifetime::end(Stamp at, Stamp current) const {
+Stamp Expiration::end(Stamp at, Stamp current) const {
   switch (kind_) {
     case Kind::kForever: return Stamp::never();
     case Kind::kKeep: return current;

@@ -34,7 +34,7 @@ struct Fenced {
   // Each type has the same variant index in Op as in Command, and so the same tag on disk. A Fenced
   // command can therefore be encoded as the fence followed by the ordinary encoding of the inner
   // command.
-  using Op = std::variant<Put, PutMany, DeleteRange, Run>;
+  using Op = std::variant<Put, PutMany, DeleteRange, RedisBatch>;
   Fence fence = {};
   Op op = {};
   static void fields(auto& self, auto& io) {
@@ -44,12 +44,13 @@ struct Fenced {
   bool operator==(const Fenced&) const = default;
 };
 
-using Command = std::variant<Put, PutMany, DeleteRange, Run, RateLimit, ExpireDue, SetKeyspace,
-                             DropKeyspace, Cleanup, SetCompression, CreateIndex, DropIndex, Fenced,
-                             Release, Sweep, Forget, Evict, Shrink>;
+using Command =
+    std::variant<Put, PutMany, DeleteRange, RedisBatch, RateLimit, ExpireDue, SetKeyspace,
+                 DropKeyspace, Cleanup, SetCompression, CreateIndex, DropIndex, Fenced,
+                 AcknowledgePops, SweepDeleted, DropSubscriptions, Evict, SetEvictionTarget>;
 
 // The writes that have no command of their own in the state machine. The Api translates each into a
-// batch of Redis commands (a Run); see operations.h.
+// batch of Redis commands (a RedisBatch); see operations.h.
 using Request =
     std::variant<Delete, Touch, Increment, Append, SetRange, DeleteMany, TouchMany, Txn>;
 
@@ -65,13 +66,13 @@ uint8_t encode(const Command& command, std::string& out);
 // These write the same bytes as encoding a Command or Query, but avoid constructing the variant for
 // the most frequent requests.
 uint8_t encode(const Put& put, std::string& out);
-uint8_t encode(const Run& run, std::string& out);
+uint8_t encode(const RedisBatch& run, std::string& out);
 void encode(const Query& query, std::string& out);
 void encode(const Get& get, std::string& out);
 
-// If `command` is a batch of Redis commands (a Run), possibly wrapped in a Fenced, returns that
-// batch. Otherwise returns null.
-[[nodiscard]] const Run* run_of(const Command& command);
+// If `command` is a batch of Redis commands (a RedisBatch), possibly wrapped in a Fenced, returns
+// that batch. Otherwise returns null.
+[[nodiscard]] const RedisBatch* run_of(const Command& command);
 
 // Appends the beginning of a Fenced command: its tag and the fence. The caller completes it by
 // appending the encoded inner command.

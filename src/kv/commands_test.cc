@@ -27,39 +27,42 @@ std::vector<Command> commands() {
       Put{space,
           "k",
           std::string_view("\0x", 2),
-          Lifetime::lasting(Duration::seconds(5)),
+          Expiration::lasting(Duration::seconds(5)),
           {Condition::Kind::kValue, 0, "old"},
           true},
       Put{space,
           "k",
           "",
-          Lifetime::until(Stamp::from_millis(77)),
+          Expiration::until(Stamp::from_millis(77)),
           {Condition::Kind::kVersion, 9, {}},
           false},
-      Put{space, "k", "", Lifetime::keep(), {Condition::Kind::kAbsent, 0, {}}, false},
-      kv::Run{.is_speculative = true,
-              .keyspace = space,
-              .seed = 9,
-              .commands = "\1\4ping",
-              .access = {"ann", true, {{"a", 3}}, 5, 9},
-              .growth = kv::Run::Growth::kToDrain},
-      kv::Run{.kind = kv::Run::Kind::kAtomic,
-              .db = 3,
-              .watched = {{1, "k", Revision(2), 3, Revision(4)}},
-              .compares = {{"k", Compare::What::kValue, Compare::Relation::kLess, 0, "v"},
-                           {"k", Compare::What::kModified, Compare::Relation::kGreater, 5, {}},
-                           {"k", Compare::What::kEnds, Compare::Relation::kLess, 1u << 30, {}}},
-              .otherwise = "\1\4ping"},
-      kv::Run{.kind = kv::Run::Kind::kBlocking, .pop_id = "h"},
-      kv::Run{
-          .kind = kv::Run::Kind::kEffects, .digest = 7, .at = Stamp::from_micros(8), .answer = "a"},
-      Release{{"a", "b"}, true},
-      Sweep{12},
-      Forget{1u << 30},
+      Put{space, "k", "", Expiration::keep(), {Condition::Kind::kAbsent, 0, {}}, false},
+      kv::RedisBatch{.is_speculative = true,
+                     .keyspace = space,
+                     .seed = 9,
+                     .commands = "\1\4ping",
+                     .access = {"ann", true, {{"a", 3}}, 5, 9},
+                     .growth = kv::RedisBatch::GrowthPolicy::kToDrain},
+      kv::RedisBatch{
+          .kind = kv::RedisBatch::Kind::kAtomic,
+          .db = 3,
+          .watched = {{1, "k", Revision(2), 3, Revision(4)}},
+          .compares = {{"k", Compare::Property::kValue, Compare::Relation::kLess, 0, "v"},
+                       {"k", Compare::Property::kModified, Compare::Relation::kGreater, 5, {}},
+                       {"k", Compare::Property::kEnds, Compare::Relation::kLess, 1u << 30, {}}},
+          .otherwise = "\1\4ping"},
+      kv::RedisBatch{.kind = kv::RedisBatch::Kind::kBlocking, .pop_id = "h"},
+      kv::RedisBatch{.kind = kv::RedisBatch::Kind::kEffects,
+                     .digest = 7,
+                     .at = Stamp::from_micros(8),
+                     .answer = "a"},
+      AcknowledgePops{{"a", "b"}, true},
+      SweepDeleted{12},
+      DropSubscriptions{1u << 30},
       Evict{space, {"a"}},
-      Shrink{uint64_t{1} << 36},
+      SetEvictionTarget{uint64_t{1} << 36},
       PutMany{space, true, {{"a", "1"}, {"b", "2"}}},
-      PutMany{space, false, {{"a", "1", Lifetime::keep()}, {"b", "2"}}},
+      PutMany{space, false, {{"a", "1", Expiration::keep()}, {"b", "2"}}},
       DeleteRange{space, {"a", "b"}, 12, true},
       RateLimit{space, "n", 10, 3, Duration::seconds(60), 2},
       ExpireDue{Stamp::from_micros(123), 45},
@@ -71,7 +74,8 @@ std::vector<Command> commands() {
       Cleanup{99},
       Fenced{{DomainId(3), "report", Token(1u << 20)},
              Put{space, "k", "v", {}, {Condition::Kind::kVersion, 9, {}}, true}},
-      Fenced{{DomainId(), "r", Token(1)}, kv::Run{.keyspace = space, .commands = "\2\3del\1k"}},
+      Fenced{{DomainId(), "r", Token(1)},
+             kv::RedisBatch{.keyspace = space, .commands = "\2\3del\1k"}},
   };
 }
 
@@ -85,9 +89,9 @@ std::vector<Query> queries() {
           Stats{space},
           Find{space, "mails", "b", "e", "a", true, false, 7, 9},
           Indexes{space},
-          kv::Run{.keyspace = space, .commands = "\1\4ping"},
-          Listen{7},
-          Trail{Revision(9), 5, 6}};
+          kv::RedisBatch{.keyspace = space, .commands = "\1\4ping"},
+          RenewSubscriptions{7},
+          ReadChangeFeed{Revision(9), 5, 6}};
 }
 
 std::vector<Answer> answers() {
@@ -97,29 +101,31 @@ std::vector<Answer> answers() {
   forever_key.key = "key";
   return {
       Status(Reason::kNoSuchKey),
-      Found{item},
-      Written{Revision(9), 3, 10, item},
-      Removed{2, Revision(10), true, forever},
-      Stored{10, Revision(500)},
-      Items{{item, Item{}, forever}},
-      Page{{item, forever}, "k", Revision(4)},
-      Ran{Ran::End::kBlocked, true, 3, Revision(9), "_\r\n", {3}, true, 100, "again"},
-      Rated{true, 3, Duration::micros(1), Duration::seconds(100)},
+      GetResult{item},
+      PutResult{Revision(9), 3, 10, item},
+      DeleteResult{2, Revision(10), true, forever},
+      PutManyResult{10, Revision(500)},
+      GetManyResult{{item, Item{}, forever}},
+      ScanPage{{item, forever}, "k", Revision(4)},
+      BatchResult{
+          BatchResult::Outcome::kBlocked, true, 3, Revision(9), "_\r\n", {3}, true, 100, "again"},
+      RateLimitResult{true, 3, Duration::micros(1), Duration::seconds(100)},
       ChangeList{{{Change::Kind::kPut, Revision(1), "k", "v", 1, "", false},
                   {Change::Kind::kExpire, Revision(2), "k", "", 0, "v", true}},
                  Revision(2),
                  Revision(3)},
       Usage{1, 2, 3, Revision(4), Revision(5), 6, 7, 8},
-      Expired{17},
-      Settled{3},
-      Hits{{{std::string_view("\x20k"), item}, {std::string_view("\x21key"), forever_key}},
-           "\x21key",
-           Revision(4)},
+      ExpireResult{17},
+      AdminResult{3},
+      FindResult{{{std::string_view("\x20k"), item}, {std::string_view("\x21key"), forever_key}},
+                 "\x21key",
+                 Revision(4)},
       IndexList{{{"mails", "user.mail", true, IndexStage::kFailed, 7, "k"}}},
-      Trailed{{{KeyspaceId(1), {Change::Kind::kTouch, Revision(2), "k", "", 3, "", false}},
-               {KeyspaceId(2), {Change::Kind::kUnindex, Revision(3), "ages", "", 0, "", false}}},
-              Revision(3),
-              Revision(4)}};
+      ChangeFeedPage{
+          {{KeyspaceId(1), {Change::Kind::kTouch, Revision(2), "k", "", 3, "", false}},
+           {KeyspaceId(2), {Change::Kind::kUnindex, Revision(3), "ages", "", 0, "", false}}},
+          Revision(3),
+          Revision(4)}};
 }
 
 TEST(kv_codec, commands_round_trip_and_truncation_is_detected) {
@@ -144,7 +150,7 @@ std::string bytes_of(const T& value) {
 }
 
 TEST(kv_codec, the_fast_paths_encode_the_same_bytes) {
-  const Put put{.key = "k", .value = "v", .lifetime = Lifetime::keep()};
+  const Put put{.key = "k", .value = "v", .lifetime = Expiration::keep()};
   const Get get{.key = "k"};
   EXPECT_EQ(bytes_of(put), bytes_of(Command(put)));
   EXPECT_EQ(bytes_of(get), bytes_of(Query(get)));
@@ -153,14 +159,14 @@ TEST(kv_codec, the_fast_paths_encode_the_same_bytes) {
 // Old logs and snapshots contain these bytes.
 TEST(kv_codec, the_encoding_of_version_0_is_stable) {
   EXPECT_EQ(hex(bytes_of(Command(Put{.key = "k", .value = "v"}))), "0000016b0176000000");
-  EXPECT_EQ(hex(bytes_of(Command(kv::Run{.commands = "\2\3del\1k"}))),
+  EXPECT_EQ(hex(bytes_of(Command(kv::RedisBatch{.commands = "\2\3del\1k"}))),
             "0300000000070203"
             "64656c016b010000000000008080"
             "0100");
   EXPECT_EQ(hex(bytes_of(Command(PutMany{.items = {{"a", "1"}}}))), "010000010161013100");
   EXPECT_EQ(hex(bytes_of(Command(ExpireDue{Stamp::from_micros(1), 2}))), "05010000000000000002");
   EXPECT_EQ(hex(bytes_of(Query(Get{.key = "k"}))), "0000016b01");
-  EXPECT_EQ(hex(bytes_of(Answer(Written{Revision(5), 1, 3, {}}))),
+  EXPECT_EQ(hex(bytes_of(Answer(PutResult{Revision(5), 1, 3, {}}))),
             "0002050103"
             "00");
   EXPECT_EQ(hex(bytes_of(Answer(Status(Code::kNotFound, "x")))), "010178");
@@ -172,7 +178,7 @@ TEST(kv_codec, records_of_all_releases_are_read) {
   expect_image<State>(
       {SetKeyspace{space, 3, 1'000, 1u << 20}, SetCompression{space, 4, 64},
        CreateIndex{space, "mails", "mail", true}, Cleanup{99},
-       Put{space, "j", R"({"mail":"a@b"})", Lifetime::lasting(Duration::seconds(5))},
+       Put{space, "j", R"({"mail":"a@b"})", Expiration::lasting(Duration::seconds(5))},
        Put{space, "p", packed}, Put{.key = "k", .value = "v"},
        RateLimit{space, "n", 10, 3, Duration::seconds(60), 2},
        Fenced{{DomainId(3), "report", Token(7)}, Put{space, "k", "v"}}},
@@ -262,7 +268,7 @@ TEST(kv_codec, a_field_over_its_limit_is_refused) {
       {"the greatest batch", batch, Code::kOk},
       {"a batch too long", long_batch, Code::kTooLarge},
       {"an empty batch", PutMany{}, Code::kInvalidArgument},
-      {"a time to live of nothing", Put{.key = "k", .lifetime = Lifetime::lasting(Duration())},
+      {"a time to live of nothing", Put{.key = "k", .lifetime = Expiration::lasting(Duration())},
        Code::kInvalidArgument},
       {"a keyspace too great", Put{.keyspace = KeyspaceId(kDatabaseIdMax + 1), .key = "k"},
        Code::kInvalidArgument},

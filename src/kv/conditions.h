@@ -14,19 +14,21 @@
 namespace quorate::kv {
 
 // Specifies when a written key expires. A TTL counts from the timestamp of the write command.
-class Lifetime {
+class Expiration {
  public:
   enum class Kind : uint8_t { kForever = 0, kKeep = 1, kFor = 2, kUntil = 3 };
   static constexpr int64_t kUntilMicrosMax = redis::kExpiryMillisMax * 1'000;
 
-  constexpr Lifetime() = default;
+  constexpr Expiration() = default;
   // Keeps the key's current expiry time, like KEEPTTL in Redis. A new key gets no TTL.
-  [[nodiscard]] static constexpr Lifetime keep() { return {Kind::kKeep, 0}; }
-  [[nodiscard]] static constexpr Lifetime lasting(Duration ttl) {
+  [[nodiscard]] static constexpr Expiration keep() { return {Kind::kKeep, 0}; }
+  [[nodiscard]] static constexpr Expiration lasting(Duration ttl) {
     return {Kind::kFor, ttl.micros()};
   }
-  [[nodiscard]] static constexpr Lifetime until(Stamp end) { return {Kind::kUntil, end.micros()}; }
-  constexpr Lifetime(Kind kind, int64_t micros) : kind_(kind), micros_(micros) {}
+  [[nodiscard]] static constexpr Expiration until(Stamp end) {
+    return {Kind::kUntil, end.micros()};
+  }
+  constexpr Expiration(Kind kind, int64_t micros) : kind_(kind), micros_(micros) {}
 
   [[nodiscard]] constexpr Kind kind() const { return kind_; }
   [[nodiscard]] constexpr int64_t micros() const { return micros_; }
@@ -45,7 +47,7 @@ class Lifetime {
     }
     return expiry_error();
   }
-  bool operator==(const Lifetime&) const = default;
+  bool operator==(const Expiration&) const = default;
 
  private:
   [[nodiscard]] FieldError expiry_error() const;
@@ -54,9 +56,9 @@ class Lifetime {
   int64_t micros_ = 0;
 };
 
-// Clients set a Lifetime field with the parameter "ttl". The field's Rule can allow one alternative
-// parameter (form.h): "keep_ttl" with kTtlOrKeep, "persist" with kTtlOrPersist, and "expires_at_ms"
-// with kTtlOrTime.
+// Clients set an Expiration field with the parameter "ttl". The field's Rule can allow one
+// alternative parameter (form.h): "keep_ttl" with kTtlOrKeep, "persist" with kTtlOrPersist, and
+// "expires_at_ms" with kTtlOrTime.
 inline constexpr Rule kTtlOrKeep = {.text = "Keep the current expiry time."};
 inline constexpr Rule kTtlOrPersist = {.text = "Remove the expiry."};
 inline constexpr Rule kTtlOrTime = {.text = "When the key expires, in milliseconds since 1970."};
@@ -70,8 +72,8 @@ inline constexpr Rule kMayBeAbsent = {.text = "Only if the key does not exist."}
 
 namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 4> kNamesOf<kv::Lifetime::Kind> = {"forever", "keep",
-                                                                                 "for", "until"};
+inline constexpr std::array<std::string_view, 4> kNamesOf<kv::Expiration::Kind> = {
+    "forever", "keep", "for", "until"};
 template <>
 inline constexpr std::array<std::string_view, 6> kNamesOf<kv::Condition::Kind> = {
     "none", "absent", "present", "version", "modified", "value"};

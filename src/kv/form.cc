@@ -33,7 +33,7 @@ bool takes_sign(std::string_view field) { return field == "by"; }
 
 // ---- plain fields -------------------------------------------------------------------------------
 
-void Form::read_field(Field field, std::string_view& text) {
+void RequestBuilder::read_field(Field field, std::string_view& text) {
   // Fields with a minimum length are required. So are the value to store (even an empty one) and
   // the field to index.
   field.is_required =
@@ -43,7 +43,7 @@ void Form::read_field(Field field, std::string_view& text) {
   }
 }
 
-void Form::read_field(Field field, uint64_t& number) {
+void RequestBuilder::read_field(Field field, uint64_t& number) {
   field.is_required = &field.rule == &SetRange::kOffset;
   if (field.rule.preset != 0) {
     number = field.rule.preset;
@@ -53,11 +53,11 @@ void Form::read_field(Field field, uint64_t& number) {
   }
 }
 
-void Form::read_field(const Field& field, int64_t& number) {
+void RequestBuilder::read_field(const Field& field, int64_t& number) {
   number = static_cast<int64_t>(source_.number(field).value_or(static_cast<uint64_t>(number)));
 }
 
-void Form::read_field(const Field& field, bool& flag) {
+void RequestBuilder::read_field(const Field& field, bool& flag) {
   if (field.rule.internal) {
     return;
   }
@@ -68,58 +68,58 @@ void Form::read_field(const Field& field, bool& flag) {
   }
 }
 
-void Form::read_field(const Field& field, Duration& duration) {
+void RequestBuilder::read_field(const Field& field, Duration& duration) {
   duration = source_.duration(field).value_or(duration);
 }
 
-void Form::read_field(const Field& field, Touch::When& when) {
-  const auto& names = kNamesOf<Touch::When>;
+void RequestBuilder::read_field(const Field& field, Touch::TtlCondition& when) {
+  const auto& names = kNamesOf<Touch::TtlCondition>;
   const auto* const found = std::ranges::find(names, source_.text(field).value_or("always"));
   refuse_if(found == names.end(),
             "'when' must be always, if_forever, if_ending, if_later or if_sooner");
-  when = static_cast<Touch::When>(found - names.begin());
+  when = static_cast<Touch::TtlCondition>(found - names.begin());
 }
 
-void Form::read_field(Field field, std::vector<std::string_view>& keys) {
+void RequestBuilder::read_field(Field field, std::vector<std::string_view>& keys) {
   field.is_required = true;
   source_.list(field, [&keys](FieldSource& item) {
     keys.push_back(item.text({"", kKeyName}).value_or(""));
   });
 }
 
-void Form::read_field(Field field, std::vector<PutMany::Item>& items) {
+void RequestBuilder::read_field(Field field, std::vector<PutMany::Item>& items) {
   field.is_required = true;
   source_.list(field, [this, &items](FieldSource& item) {
-    items.push_back(Form(item, keyspace_, texts_).read<PutMany::Item>());
+    items.push_back(RequestBuilder(item, keyspace_, texts_).read<PutMany::Item>());
   });
 }
 
 // ---- parts that have another form for clients ---------------------------------------------------
 
-void Form::read_field(const Field& field, Lifetime& lifetime) {
+void RequestBuilder::read_field(const Field& field, Expiration& lifetime) {
   const std::optional<Duration> ttl = source_.duration({"ttl", kTtl});
   if (ttl) {
-    lifetime = Lifetime::lasting(*ttl);
+    lifetime = Expiration::lasting(*ttl);
   }
   if (&field.rule == &kTtlOrKeep) {
     if (source_.flag({"keep_ttl", field.rule}).value_or(false)) {
       refuse_if(ttl.has_value(), "give either 'ttl' or 'keep_ttl', not both");
-      lifetime = Lifetime::keep();
+      lifetime = Expiration::keep();
     }
   } else if (&field.rule == &kTtlOrPersist) {
     const bool persists = source_.flag({"persist", field.rule}).value_or(false);
     refuse_if(ttl.has_value() == persists, "give either 'ttl' or 'persist'");
   } else if (&field.rule == &kTtlOrTime) {
     if (const std::optional<uint64_t> end = source_.number({"expires_at_ms", field.rule})) {
-      const bool is_time = *end > 0 && *end <= Lifetime::kUntilMicrosMax / 1'000;
+      const bool is_time = *end > 0 && *end <= Expiration::kUntilMicrosMax / 1'000;
       refuse_if(ttl.has_value() || !is_time,
                 "'expires_at_ms' must be a time from 1970 to 9999, and cannot be used with 'ttl'");
-      lifetime = Lifetime::until(Stamp::from_millis(is_time ? static_cast<int64_t>(*end) : 0));
+      lifetime = Expiration::until(Stamp::from_millis(is_time ? static_cast<int64_t>(*end) : 0));
     }
   }
 }
 
-void Form::read_field(const Field& field, Condition& condition) {
+void RequestBuilder::read_field(const Field& field, Condition& condition) {
   using Kind = Condition::Kind;
   const auto set = [&](const Condition& given) {
     refuse_if(condition.kind != Kind::kNone, "give one condition only");
@@ -142,7 +142,7 @@ void Form::read_field(const Field& field, Condition& condition) {
   }
 }
 
-void Form::read_field(const Field&, Range& range) {
+void RequestBuilder::read_field(const Field&, Range& range) {
   const auto prefix = source_.text({"prefix", kRangePrefix});
   const auto start = source_.text({"start", kRangeStart});
   const auto end = source_.text({"end", kRangeEnd});
@@ -156,21 +156,21 @@ void Form::read_field(const Field&, Range& range) {
 }
 
 // Deleting every key requires the flag `all`, so that a forgotten or empty prefix cannot do it.
-void Form::complete(DeleteRange& command) {
+void RequestBuilder::complete(DeleteRange& command) {
   const bool all = source_.flag({"all", kAllKeys}).value_or(false);
   refuse_if((command.range == Range()) != all,
             "give either a range ('prefix', 'start', 'end') or 'all' to delete every key");
   refuse_if(has_empty_end_, "'end' must not be empty; leave it out to delete up to the last key");
 }
 
-void Form::complete(Scan& query) {
+void RequestBuilder::complete(Scan& query) {
   const std::string_view resume = source_.text({"resume"}).value_or("");
   if (!resume.empty()) {
     query.range = range_behind(query.range, resume, query.backwards, texts_.emplace_front());
   }
 }
 
-void Form::complete(Find& query) {
+void RequestBuilder::complete(Find& query) {
   ValueRange values;
   FieldInput input(source_);
   ValueRange::fields(values, input);
@@ -182,7 +182,7 @@ void Form::complete(Find& query) {
   }
 }
 
-void Form::refuse_if(bool is_wrong, const char* text) {
+void RequestBuilder::refuse_if(bool is_wrong, const char* text) {
   if (is_wrong) {
     source_.note(Status(Code::kInvalidArgument, text));
   }

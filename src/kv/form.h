@@ -1,16 +1,17 @@
 // SPDX-License-Identifier: Apache-2.0
-// Form: builds a request struct, such as Put or Scan, from the named parameters that a client has
-// given in an HTTP request or on the command line.
+// RequestBuilder: builds a request struct, such as Put or Scan, from the named parameters that a
+// client has given in an HTTP request or on the command line.
 //
-// Each such struct (a "verb") lists its members in fields(). Form fills each member from the
-// parameter of the same name, except for the members below:
+// Each such struct (a "verb") lists its members in fields(). RequestBuilder fills each member from
+// the parameter of the same name, except for the members below:
 //
 //   member        parameters that set it
-//   Lifetime      "ttl"; some requests also accept "keep_ttl", "persist" or "expires_at_ms"
+//   Expiration      "ttl"; some requests also accept "keep_ttl", "persist" or "expires_at_ms"
 //   Condition     one of "if_absent", "if_present", "if_version", "if_modified", "if_value"
 //   Range         "prefix", or "start" and "end"; also "resume" in Scan, and "all" in DeleteRange
 //   with_values   "keys_only", which has the opposite meaning
-//   keyspace      none: the caller resolves the keyspace's name, and passes the id to Form
+//   keyspace      none: the caller resolves the keyspace's name, and passes the id to
+//   RequestBuilder
 //
 // The other services use FieldInput (verb/form.h) for this purpose.
 #pragma once
@@ -28,13 +29,13 @@ namespace quorate::kv {
 
 // Owns the strings that are computed while a request is parsed, such as the end of a prefix range.
 // The parsed command or query has views of them. An empty list allocates no memory.
-using Texts = std::forward_list<std::string>;
+using StringArena = std::forward_list<std::string>;
 
-class Form {
+class RequestBuilder {
  public:
   // `source` provides the parameters and collects the errors. `source` and `texts` must outlive the
   // structs that read() returns.
-  Form(FieldSource& source, KeyspaceId keyspace, Texts& texts)
+  RequestBuilder(FieldSource& source, KeyspaceId keyspace, StringArena& texts)
       : source_(source), keyspace_(keyspace), texts_(texts) {}
 
   template <class V>
@@ -57,8 +58,8 @@ class Form {
   void read_field(const Field& field, int64_t& number);
   void read_field(const Field& field, bool& flag);
   void read_field(const Field& field, Duration& duration);
-  void read_field(const Field& field, Touch::When& when);
-  void read_field(const Field& field, Lifetime& lifetime);
+  void read_field(const Field& field, Touch::TtlCondition& when);
+  void read_field(const Field& field, Expiration& lifetime);
   void read_field(const Field& field, Condition& condition);
   void read_field(const Field& field, Range& range);
   void read_field(Field field, std::vector<std::string_view>& keys);
@@ -75,7 +76,7 @@ class Form {
 
   FieldSource& source_;
   const KeyspaceId keyspace_;
-  Texts& texts_;
+  StringArena& texts_;
   // True if the client gave an empty "end". A Range treats that as "no upper bound", so DeleteRange
   // rejects it rather than delete too much by accident.
   bool has_empty_end_ = false;
@@ -102,8 +103,8 @@ inline constexpr VerbInfo kInfoOf = {
     .can_be_fenced = !kIsAlternative<V, Query> && kMayBeFenced<V>,
     .ask =
         [](FieldSource& source) {
-          Texts texts;
-          (void)Form(source, {}, texts).read<V>();
+          StringArena texts;
+          (void)RequestBuilder(source, {}, texts).read<V>();
         },
     .show = [](FieldSink& sink) { Printable(ResponseOf<V>()).print(sink); }};
 

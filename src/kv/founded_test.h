@@ -34,7 +34,7 @@ inline void found(Machines& machines, Stamp now) {
   state::Command command;
   command.service = ServiceId::kMeta;
   command.body = body;
-  const Machines::Said said = machines.apply(command, now);
+  const Machines::ApplyResult said = machines.apply(command, now);
   ASSERT(said.status.ok(), "a cluster is founded");
 }
 
@@ -47,7 +47,7 @@ inline void run_cleanup(Proposer& proposer) {
     command.group = GroupId(id);
     command.service = ServiceId::kKv;
     command.body = body;
-    proposer.propose(command, [](const Status&, std::string_view, const Origin&) {});
+    proposer.propose(command, [](const Status&, std::string_view, const AnswerOrigin&) {});
   }
 }
 

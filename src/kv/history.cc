@@ -25,9 +25,9 @@ constexpr uint8_t kSkips = 128;
 constexpr size_t kFieldsBytesMax = 2 + 9 * 10 + sizeof(uint64_t);
 
 // A writer without bounds checks. The caller must have reserved enough space.
-class Pen {
+class UncheckedWriter {
  public:
-  explicit Pen(char* at) : at_(at) {}
+  explicit UncheckedWriter(char* at) : at_(at) {}
 
   void u8(uint8_t value) { *at_++ = static_cast<char>(value); }
   void u64(uint64_t value) { raw({reinterpret_cast<const char*>(&value), sizeof(value)}); }
@@ -69,7 +69,7 @@ void unpack_into(uint64_t size, std::string_view& value, std::deque<std::string>
 
 }  // namespace
 
-char* History::Bytes::open_end(size_t room) {
+char* ChangeHistory::AppendBuffer::open_end(size_t room) {
   if (capacity_ - size_ < room) {
     capacity_ = std::max(2 * capacity_, size_ + room);
     auto wider = std::make_unique_for_overwrite<char[]>(capacity_);
@@ -82,7 +82,7 @@ char* History::Bytes::open_end(size_t room) {
 // Appends an encoded change to `out`. The revision is not stored, only the number of revisions
 // `skipped` since the previous change. The time is stored relative to `before`, the time of the
 // previous change.
-void History::write(const Entry& entry, uint64_t skipped, Stamp before, Bytes& out) {
+void ChangeHistory::write(const Entry& entry, uint64_t skipped, Stamp before, AppendBuffer& out) {
   const Change& change = entry.change;
   const bool has_end = entry.expires != Stamp::never();
   unsigned tag = static_cast<unsigned>(change.type) << kTypeShift;
@@ -98,8 +98,8 @@ void History::write(const Entry& entry, uint64_t skipped, Stamp before, Bytes& o
   if (has_end) {
     tag |= kEnds;
   }
-  Pen pen(out.open_end(kFieldsBytesMax + change.key.size() + change.value.size() +
-                       change.previous.size()));
+  UncheckedWriter pen(out.open_end(kFieldsBytesMax + change.key.size() + change.value.size() +
+                                   change.previous.size()));
   pen.u8(static_cast<uint8_t>(tag));
   pen.u8(static_cast<uint8_t>(static_cast<uint8_t>(change.kind) | (skipped > 0 ? kSkips : 0)));
   if (skipped > 0) {
@@ -123,7 +123,7 @@ void History::write(const Entry& entry, uint64_t skipped, Stamp before, Bytes& o
   out.close_end(pen.end());
 }
 
-History::Entry History::read_one(Reader& reader, Revision last, Stamp before) {
+ChangeHistory::Entry ChangeHistory::read_one(Reader& reader, Revision last, Stamp before) {
   Entry entry;
   const uint8_t tag = reader.u8();
   const uint8_t kind = reader.u8();
@@ -152,7 +152,7 @@ History::Entry History::read_one(Reader& reader, Revision last, Stamp before) {
   return entry;
 }
 
-void History::append(const Entry& entry) {
+void ChangeHistory::append(const Entry& entry) {
   ASSERT(entry.change.revision > end_);
   if (entry.change.previous.size() > previous_left_) {
     Entry shorter = entry;
@@ -163,7 +163,8 @@ void History::append(const Entry& entry) {
     return;
   }
   if (blocks_.empty() || blocks_.back().bytes.view().size() >= kBlockBytes) {
-    blocks_.push_back({stored_, entry.at, Bytes(std::min(kBlockBytes, counted_max_) + 1'024)});
+    blocks_.push_back(
+        {stored_, entry.at, AppendBuffer(std::min(kBlockBytes, counted_max_) + 1'024)});
     last_ = entry.at;
   }
   Block& block = blocks_.back();
@@ -182,7 +183,7 @@ void History::append(const Entry& entry) {
   make_room();
 }
 
-void History::make_room() {
+void ChangeHistory::make_room() {
   while ((counted_ > counted_max_ || bytes_ > kBytesMax) && !blocks_.empty()) {
     bytes_ -= blocks_.front().bytes.view().size();
     counted_ -= blocks_.front().counted;
@@ -191,7 +192,7 @@ void History::make_room() {
   }
 }
 
-History::Mark History::mark() const {
+ChangeHistory::Savepoint ChangeHistory::mark() const {
   return {end_, stored_, last_, blocks_.empty() ? 0 : blocks_.back().bytes.view().size(),
           blocks_.empty() ? 0 : blocks_.back().counted};
 }
@@ -199,7 +200,7 @@ History::Mark History::mark() const {
 // Removes the changes that were appended after `mark`. The marked position is found by its revision
 // instead of a block index, because make_room() may have dropped old blocks in the meantime,
 // including the marked block itself.
-void History::return_to(const Mark& mark) {
+void ChangeHistory::return_to(const Savepoint& mark) {
   while (!blocks_.empty() && stored_ > mark.stored) {
     Block& block = blocks_.back();
     const bool stays = block.before < mark.stored;
@@ -221,7 +222,7 @@ void History::return_to(const Mark& mark) {
   last_ = mark.last;
 }
 
-void History::reset(Revision revision) {
+void ChangeHistory::reset(Revision revision) {
   blocks_.clear();
   bytes_ = 0;
   counted_ = 0;
@@ -229,7 +230,7 @@ void History::reset(Revision revision) {
   end_ = stored_ = revision;
 }
 
-bool History::visit(Revision after, const std::function<bool(Entry&)>& see) const {
+bool ChangeHistory::visit(Revision after, const std::function<bool(Entry&)>& see) const {
   ASSERT(begin_ <= after);
   auto block = std::upper_bound(blocks_.begin(), blocks_.end(), after,
                                 [](Revision it, const Block& at) { return it < at.before; });
@@ -252,14 +253,14 @@ bool History::visit(Revision after, const std::function<bool(Entry&)>& see) cons
   return true;
 }
 
-void History::open(Entry& entry, std::deque<std::string>& unpacked) {
+void ChangeHistory::open(Entry& entry, std::deque<std::string>& unpacked) {
   unpack_into(entry.packed.value, entry.change.value, unpacked);
 }
 
-void History::read(const Changes& query, ChangeList& list,
-                   std::deque<std::string>& unpacked) const {
+void ChangeHistory::read(const Changes& query, ChangeList& list,
+                         std::deque<std::string>& unpacked) const {
   const uint64_t max = bounded(query.limit, limits::kScanItemsMax);
-  PageRoom room(query.bytes_max);
+  PageBudget room(query.bytes_max);
   list.through = query.after;
   const bool is_complete = visit(query.after, [&](Entry& entry) {
     if (list.changes.size() == max) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// History: the recent changes of a group's keys, for watchers that resume from a revision.
+// ChangeHistory: the recent changes of a group's keys, for watchers that resume from a revision.
 //
 // The encoded changes are kept in a queue of blocks. When the queue exceeds its size limit, the
 // oldest block is dropped. The history is only kept in memory, and is not part of snapshots or of
@@ -38,10 +38,10 @@ namespace quorate::kv {
 // Tracks how many more bytes of keys and values fit into a page of results. The first item always
 // fits, so that a reader always advances. An oversized item is alone in its page, because a page
 // must fit into one network frame.
-class PageRoom {
+class PageBudget {
  public:
   // A `bytes_max` of 0 selects the largest allowed page.
-  explicit PageRoom(uint64_t bytes_max) : bytes_max_(bounded(bytes_max, limits::kScanBytesMax)) {}
+  explicit PageBudget(uint64_t bytes_max) : bytes_max_(bounded(bytes_max, limits::kScanBytesMax)) {}
   [[nodiscard]] bool try_reserve(uint64_t bytes) {
     if (taken_ > 0 && taken_ + bytes > bytes_max_) {
       return false;
@@ -55,7 +55,7 @@ class PageRoom {
   uint64_t taken_ = 0;
 };
 
-class History {
+class ChangeHistory {
  public:
   // Each command counts as at most this many bytes against the history's size limit. So a large
   // command cannot push out the changes that watchers are about to read.
@@ -69,17 +69,18 @@ class History {
   // the largest command.
   static constexpr size_t kBytesMax = 6 * limits::kValueBytesMax;
 
-  explicit History(size_t counted_max = limits::kKvHistoryBytesMax) : counted_max_(counted_max) {}
+  explicit ChangeHistory(size_t counted_max = limits::kKvHistoryBytesMax)
+      : counted_max_(counted_max) {}
 
   // The sizes of compressed values before compression; 0 if a value is not compressed.
-  struct Sizes {
+  struct UncompressedSizes {
     uint64_t value = 0;
     uint64_t previous = 0;
   };
   struct Entry {
     KeyspaceId keyspace = {};
     Change change = {};
-    Sizes packed = {};
+    UncompressedSizes packed = {};
     Stamp at = {};                   // the timestamp of the command
     Stamp expires = Stamp::never();  // the key's expiry time after a put or a touch
   };
@@ -88,20 +89,20 @@ class History {
   void begin_entry() { previous_left_ = kPreviousBytesMax; }
   void begin_command() { countable_left_ = kCommandCountedMax; }
   // REQUIRES: revisions increase. Gaps are allowed, because key changes and Pub/Sub messages share
-  // one sequence of revisions but are stored in separate History objects.
+  // one sequence of revisions but are stored in separate ChangeHistory objects.
   void append(const Entry& entry);
   // Advances end() past a revision that changed no key, and so has nothing to report to watchers.
   void skip_to(Revision revision) { end_ = revision; }
   // A saved position. If a command is undone, return_to() removes the changes that came after it.
-  struct Mark {
+  struct Savepoint {
     Revision end;
     Revision stored;
     Stamp last;
     size_t bytes;  // the size of the last block
     size_t counted;
   };
-  [[nodiscard]] Mark mark() const;
-  void return_to(const Mark& mark);
+  [[nodiscard]] Savepoint mark() const;
+  void return_to(const Savepoint& mark);
   // Drops everything; the next change has the revision after `revision`.
   void reset(Revision revision);
 
@@ -142,9 +143,9 @@ class History {
  private:
   // A byte buffer whose writer gets a raw pointer to its end. A change has many short fields, and a
   // std::string::append() for each would cost more than writing the field.
-  class Bytes {
+  class AppendBuffer {
    public:
-    explicit Bytes(size_t capacity)
+    explicit AppendBuffer(size_t capacity)
         : data_(std::make_unique_for_overwrite<char[]>(capacity)), capacity_(capacity) {}
     [[nodiscard]] std::string_view view() const { return {data_.get(), size_}; }
     // open_end() returns a pointer to the end, with space for `room` more bytes. After writing
@@ -160,13 +161,13 @@ class History {
   struct Block {
     Revision before;  // revision before the block's first change
     Stamp begin;      // time of the block's first change
-    Bytes bytes;
+    AppendBuffer bytes;
     size_t counted = 0;
   };
   static constexpr size_t kBlockBytes = 64 * 1024;
   static constexpr size_t kUsualBytes = 192;  // the typical size of an encoded change
 
-  static void write(const Entry& entry, uint64_t skipped, Stamp before, Bytes& out);
+  static void write(const Entry& entry, uint64_t skipped, Stamp before, AppendBuffer& out);
   [[nodiscard]] static Entry read_one(Reader& reader, Revision last, Stamp before);
   void make_room();
 

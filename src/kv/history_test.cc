@@ -9,16 +9,16 @@
 namespace quorate::kv {
 namespace {
 
-std::vector<History::Entry> entries_of(const History& history) {
-  std::vector<History::Entry> entries;
-  history.visit(history.begin(), [&entries](History::Entry& entry) {
+std::vector<ChangeHistory::Entry> entries_of(const ChangeHistory& history) {
+  std::vector<ChangeHistory::Entry> entries;
+  history.visit(history.begin(), [&entries](ChangeHistory::Entry& entry) {
     entries.push_back(entry);
     return true;
   });
   return entries;
 }
 
-void expect_equal(const History::Entry& found, const History::Entry& given) {
+void expect_equal(const ChangeHistory::Entry& found, const ChangeHistory::Entry& given) {
   EXPECT_EQ(found.keyspace, given.keyspace);
   EXPECT_EQ(found.change, given.change);
   EXPECT_EQ(found.packed.value, given.packed.value);
@@ -29,7 +29,7 @@ void expect_equal(const History::Entry& found, const History::Entry& given) {
 
 TEST(kv_history, gives_back_every_field_of_a_change) {
   constexpr uint64_t kGreat = uint64_t{1} << 40;
-  std::vector<History::Entry> given;
+  std::vector<ChangeHistory::Entry> given;
   given.push_back({.change = {.revision = Revision(1), .key = "a", .version = 1},
                    .at = Stamp::from_micros(1'000)});
   given.push_back({.keyspace = KeyspaceId(300),
@@ -47,11 +47,11 @@ TEST(kv_history, gives_back_every_field_of_a_change) {
                               .key = "a",
                               .had_previous = true},
                    .at = Stamp::from_millis(1'000'000'000'000)});
-  History history;
-  for (const History::Entry& entry : given) {
+  ChangeHistory history;
+  for (const ChangeHistory::Entry& entry : given) {
     history.append(entry);
   }
-  const std::vector<History::Entry> found = entries_of(history);
+  const std::vector<ChangeHistory::Entry> found = entries_of(history);
   ASSERT_EQ(found.size(), given.size());
   for (size_t at = 0; at < found.size(); ++at) {
     expect_equal(found[at], given[at]);
@@ -62,7 +62,7 @@ TEST(kv_history, gives_back_every_field_of_a_change) {
 TEST(kv_history, keeps_a_change_that_is_longer_than_a_block) {
   const std::string value(1'000'000, 'v');
   const std::string previous(300'000, 'p');
-  History history;
+  ChangeHistory history;
   history.append({.change = {.revision = Revision(1), .key = "small", .version = 1}});
   history.append({.change = {.revision = Revision(2),
                              .key = "great",
@@ -71,7 +71,7 @@ TEST(kv_history, keeps_a_change_that_is_longer_than_a_block) {
                              .previous = previous,
                              .had_previous = true}});
   history.append({.change = {.revision = Revision(3), .key = "small", .version = 2}});
-  const std::vector<History::Entry> found = entries_of(history);
+  const std::vector<ChangeHistory::Entry> found = entries_of(history);
   ASSERT_EQ(found.size(), 3u);
   EXPECT_EQ(found[0].change.key, "small");
   EXPECT_TRUE(found[1].change.value == value && found[1].change.previous == previous);
@@ -80,7 +80,8 @@ TEST(kv_history, keeps_a_change_that_is_longer_than_a_block) {
 }
 
 // Appends `count` changes as one command, as the machine does. Each overwrites a previous value.
-void append(History& history, size_t count, std::string_view value, std::string_view previous) {
+void append(ChangeHistory& history, size_t count, std::string_view value,
+            std::string_view previous) {
   history.begin_entry();
   history.begin_command();
   for (; count > 0; --count) {
@@ -93,7 +94,7 @@ void append(History& history, size_t count, std::string_view value, std::string_
   }
 }
 
-void append_commands(History& history, size_t count) {
+void append_commands(ChangeHistory& history, size_t count) {
   const std::string small(100, 's');
   for (; count > 0; --count) {
     append(history, 1, small, small);
@@ -104,14 +105,14 @@ TEST(kv_history, an_up_to_date_watcher_can_read_the_changes_of_the_largest_comma
   const std::string great(limits::kValueBytesMax, 'v');
   // Test a single put, and a batch of the maximum request size.
   for (const size_t count : {size_t{1}, size_t{2}}) {
-    History history;
+    ChangeHistory history;
     append_commands(history, 10'000);
     const Revision read = history.end();
     append(history, count, great, great);
     append_commands(history, 10'000);  // in the same turn
     EXPECT_LE(history.begin(), read);
-    const std::vector<History::Entry> found = entries_of(history);
-    const History::Entry& first = found[found.size() - 10'000 - count];
+    const std::vector<ChangeHistory::Entry> found = entries_of(history);
+    const ChangeHistory::Entry& first = found[found.size() - 10'000 - count];
     EXPECT_TRUE(first.change.value == great);
     EXPECT_FALSE(first.change.had_previous) << "it would cost as much again";
   }
@@ -119,20 +120,20 @@ TEST(kv_history, an_up_to_date_watcher_can_read_the_changes_of_the_largest_comma
 
 TEST(kv_history, large_changes_are_limited_in_total_size_and_the_newest_are_kept) {
   const std::string great(limits::kValueBytesMax, 'v');
-  History history;
+  ChangeHistory history;
   for (int command = 0; command < 20; ++command) {
     append(history, 1, great, great);
-    ASSERT_LE(history.memory_bytes(), History::kBytesMax + 1'024);
+    ASSERT_LE(history.memory_bytes(), ChangeHistory::kBytesMax + 1'024);
   }
   EXPECT_GE(entries_of(history).size(), 3u);
   EXPECT_GT(history.begin(), Revision());
 }
 
 TEST(kv_history, a_large_deletion_keeps_previous_values_only_up_to_the_size_limit) {
-  const std::string great(History::kPreviousBytesMax / 16, 'v');
-  History history;
+  const std::string great(ChangeHistory::kPreviousBytesMax / 16, 'v');
+  ChangeHistory history;
   append(history, 100, "", great);
-  const std::vector<History::Entry> found = entries_of(history);
+  const std::vector<ChangeHistory::Entry> found = entries_of(history);
   ASSERT_EQ(found.size(), 100u);
   for (size_t at = 0; at < found.size(); ++at) {
     EXPECT_EQ(found[at].change.had_previous, at < 16) << at;

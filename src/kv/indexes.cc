@@ -196,7 +196,7 @@ void SecondaryIndexes::charge(std::string_view entry) const {
 }
 
 void SecondaryIndexes::write_planned() {
-  for (const Planned& change : planned_) {
+  for (const PlannedUpdate& change : planned_) {
     charge(change.entry);
     if (change.adds) {
       add_entry(*change.index, change.entry);
@@ -208,7 +208,7 @@ void SecondaryIndexes::write_planned() {
 }
 
 void SecondaryIndexes::add_entry(Index& index, const std::string& entry) {
-  const Table::Place place = table_.locate(entry);
+  const Table::LookupHint place = table_.locate(entry);
   if (!place.found()) {
     table_.put(place, {});
     ++index.entries;
@@ -455,7 +455,7 @@ bool SecondaryIndexes::derive(const TableKeyParts& parts, std::string_view recor
   }
   // This record is an index entry. A restore reads records in key order, and index definitions sort
   // before entries, so the entry's index is already known.
-  EntryName entry;
+  IndexEntryKey entry;
   if (!parse_entry(parts.name, entry) || !record.empty() || ordered_size(entry.place) == 0) {
     return false;
   }

@@ -85,7 +85,7 @@ class SecondaryIndexes {
   void check_invariants(KeyspaceId keyspace) const;
 
  private:
-  struct Planned {
+  struct PlannedUpdate {
     Index* index;
     std::string entry;
     bool adds;
@@ -103,7 +103,7 @@ class SecondaryIndexes {
 
   Table& table_;
   std::map<KeyspaceId, std::vector<Index>> indexes_;  // no list is empty
-  std::vector<Planned> planned_;  // the changes from plan() that are not yet written
+  std::vector<PlannedUpdate> planned_;  // the changes from plan() that are not yet written
   state::Yielder* yielder_ = nullptr;
   mutable uint64_t work_ = 0;
 };

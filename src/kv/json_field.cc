@@ -38,9 +38,10 @@ uint32_t code_unit(std::string_view text, size_t at) {
 // element, consumes the element, and returns false if it is not valid JSON. A text can have
 // millions of elements, and inlining the methods for scalars halves the time that it blocks the
 // loop.
-class Walk {
+class JsonFieldParser {
  public:
-  Walk(std::string_view json, std::span<JsonField> fields) : left_(json), fields_(fields) {
+  JsonFieldParser(std::string_view json, std::span<JsonField> fields)
+      : left_(json), fields_(fields) {
     for (size_t at = 0; at < fields.size(); ++at) {
       for (std::string_view rest = fields[at].path; !rest.empty();) {
         const std::string_view name = rest.substr(0, rest.find('.'));
@@ -71,12 +72,12 @@ class Walk {
 
  private:
   // The wanted fields whose paths begin with the names that lead to the current value.
-  struct Match {
+  struct PathMatch {
     uint32_t fields = 0;  // a bit for each element of fields_
     size_t bytes = 0;     // the length of those names, with a dot after each
   };
 
-  bool value(Match match, size_t depth) {
+  bool value(PathMatch match, size_t depth) {
     if (left_.empty() || depth > limits::kJsonDepthMax) {
       is_too_deep_ = !left_.empty();
       return false;
@@ -100,7 +101,7 @@ class Walk {
     return true;
   }
 
-  [[gnu::flatten, gnu::noinline]] bool object(Match match, size_t depth) {
+  [[gnu::flatten, gnu::noinline]] bool object(PathMatch match, size_t depth) {
     (void)consume('{');
     skip_blanks();
     if (consume('}')) {
@@ -127,7 +128,7 @@ class Walk {
 
   // Narrows the match to the paths that continue with `name`. Their values are cleared, because if
   // a name occurs twice, the last occurrence wins.
-  Match enter_member(Match outer, std::string_view name) {
+  PathMatch enter_member(PathMatch outer, std::string_view name) {
     if (std::ranges::find(name, '\\') != name.end()) {
       unescaped_ = unescape(name);
       name = unescaped_;
@@ -136,7 +137,7 @@ class Walk {
       return {};
     }
     const size_t end = outer.bytes + name.size();
-    Match inner{0, end + 1};
+    PathMatch inner{0, end + 1};
     for (uint32_t bits = outer.fields & candidates_[bucket_of(name)]; bits != 0; bits &= bits - 1) {
       const auto at = static_cast<size_t>(std::countr_zero(bits));
       const std::string_view path = fields_[at].path;
@@ -284,7 +285,7 @@ class Walk {
   }
 
   std::string_view left_;
-  // For each hash of a name, the fields whose paths contain such a name, as in Match::fields.
+  // For each hash of a name, the fields whose paths contain such a name, as in PathMatch::fields.
   std::array<uint32_t, kBuckets> candidates_ = {};
   const std::span<JsonField> fields_;
   std::string unescaped_;
@@ -333,7 +334,7 @@ size_t append_escaped(std::string_view text, size_t at, std::string& out) {
 
 bool find_fields(std::string_view json, std::span<JsonField> fields) {
   ASSERT(fields.size() < 32);
-  Walk walk(json, fields);
+  JsonFieldParser walk(json, fields);
   if (!fields.empty() && !walk.run()) {
     for (JsonField& field : fields) {
       field.value = {};
@@ -350,7 +351,7 @@ JsonScalar find_field(std::string_view json, std::string_view path) {
 
 JsonScalar parse_scalar(std::string_view json) {
   JsonScalar found;
-  return Walk(json, {}).run_scalar(found) ? found : JsonScalar();
+  return JsonFieldParser(json, {}).run_scalar(found) ? found : JsonScalar();
 }
 
 std::string unescape(std::string_view text) {

@@ -15,12 +15,12 @@ namespace quorate::kv {
 // ---- one key ------------------------------------------------------------------------------------
 
 Answer KeyCommands::run(const Put& command, const ApplyContext& context) {
-  Written written;
+  PutResult written;
   RETURN_IF_ERROR(put(command, context, written));
   return written;
 }
 
-Status KeyCommands::put(const Put& command, const ApplyContext& context, Written& written) {
+Status KeyCommands::put(const Put& command, const ApplyContext& context, PutResult& written) {
   KeyHandle handle(command.keyspace, command.key);
   RETURN_IF_ERROR(find_if(handle, command.condition, command.with_previous, context.at));
   RETURN_IF_ERROR(keys_.check_write(handle, command.value, context.at));
@@ -54,8 +54,8 @@ inline Status KeyCommands::find_if(KeyHandle& handle, const Condition& condition
 }
 
 // Writes the key, and sends the same keyspace notifications as a Redis SET.
-inline void KeyCommands::write(KeyHandle& handle, std::string_view value, const Lifetime& lifetime,
-                               Stamp at) {
+inline void KeyCommands::write(KeyHandle& handle, std::string_view value,
+                               const Expiration& lifetime, Stamp at) {
   keys_.write(handle, value, lifetime.end(at, handle.item.expires));
   if (!keys_.has_listeners()) {
     return;
@@ -64,7 +64,7 @@ inline void KeyCommands::write(KeyHandle& handle, std::string_view value, const 
     keys_.notify(redis::Event::kNew, "new", handle);
   }
   keys_.notify(redis::Event::kString, "set", handle);
-  if (lifetime.kind() >= Lifetime::Kind::kFor) {
+  if (lifetime.kind() >= Expiration::Kind::kFor) {
     keys_.notify(redis::Event::kGeneric, "expire", handle);
   }
 }
@@ -93,7 +93,7 @@ Answer KeyCommands::run(const PutMany& command, const ApplyContext& context) {
     find_item(handle, context);
     write(handle, item.value, item.lifetime, context.at);
   }
-  return Stored{.count = command.items.size(), .revision = revision()};
+  return PutManyResult{.count = command.items.size(), .revision = revision()};
 }
 
 // The batch is applied all or nothing, so every item is checked before the first is written. A key
@@ -193,7 +193,7 @@ Status KeyCommands::check_work(const PutMany& command, Stamp at) const {
 Answer KeyCommands::run(const DeleteRange& command, const ApplyContext& context) {
   const uint64_t max = bounded(command.limit, limits::kBatchItemsMax);
   const TableKey begin(command.keyspace, RecordKind::kKey, command.range.begin);
-  Removed removed;
+  DeleteResult removed;
   for (uint64_t passed = 0;; ++passed) {
     // Seek again for each key, because a removal invalidates the cursor. The lookup removes a key
     // that has expired, and such a key does not count as deleted.
@@ -227,7 +227,7 @@ Answer KeyCommands::run(const DeleteRange& command, const ApplyContext& context)
 Answer KeyCommands::run(const ExpireDue& command, const ApplyContext& context) {
   const Stamp through = std::min(command.through, context.at);
   const uint64_t max = std::min<uint64_t>(command.limit, limits::kExpireItemsMax);
-  Expired expired;
+  ExpireResult expired;
   while (expired.count < max && keys_.next_expiry() != Stamp::never() && !keys_.must_stop() &&
          (keys_.next_expiry() <= through || MUTANT(ttl_ignores_stamp_order))) {
     keys_.expire_first();
@@ -267,13 +267,14 @@ bool holds(const Keys& keys, const Compare& compare, KeyspaceId keyspace, Stamp 
   const KeyRecord record = keys.read(keyspace, compare.key, at);
   const Item& item = record.item;
   switch (compare.what) {
-    case Compare::What::kVersion: return relates(compare.relation, item.version, compare.number);
-    case Compare::What::kCreated:
+    case Compare::Property::kVersion:
+      return relates(compare.relation, item.version, compare.number);
+    case Compare::Property::kCreated:
       return relates(compare.relation, item.created.value(), compare.number);
-    case Compare::What::kModified:
+    case Compare::Property::kModified:
       return relates(compare.relation, item.modified.value(), compare.number);
-    case Compare::What::kEnds: return relates(compare.relation, item.ends(), compare.number);
-    case Compare::What::kValue: break;
+    case Compare::Property::kEnds: return relates(compare.relation, item.ends(), compare.number);
+    case Compare::Property::kValue: break;
   }
   std::string unpacked;
   if (item.found() && !item.is_collection()) {
@@ -287,9 +288,10 @@ bool holds(const Keys& keys, const Compare& compare, KeyspaceId keyspace, Stamp 
 Status pass_fence(Keys& keys, KeyspaceId keyspace, const Fence& fence, Stamp at) {
   RETURN_IF_ERROR(keys.spaces().check_lives(keyspace));
   const std::string key = mark_key(keyspace, fence);
-  const Table::Place place = keys.table().locate(key);
-  const FenceMark before = place.found() ? mark_of(keys.table().record(place)) : FenceMark{};
-  const Result<FenceMark> after = pass(fence, before, at);
+  const Table::LookupHint place = keys.table().locate(key);
+  const FenceWatermark before =
+      place.found() ? mark_of(keys.table().record(place)) : FenceWatermark{};
+  const Result<FenceWatermark> after = pass(fence, before, at);
   RETURN_IF_ERROR(after);
   if (*after == before) {
     return Status::success();
@@ -321,7 +323,7 @@ uint64_t period_of(const RateLimit& command) {
   return static_cast<uint64_t>(command.period.micros());
 }
 
-void refill(Bucket& bucket, const RateLimit& command, Stamp at) {
+void refill(TokenBucket& bucket, const RateLimit& command, Stamp at) {
   const uint64_t full = command.burst * kMicro;
   const uint64_t period = period_of(command);
   const Duration elapsed = std::max(at - bucket.filled_at, Duration());
@@ -334,7 +336,7 @@ void refill(Bucket& bucket, const RateLimit& command, Stamp at) {
 }
 
 // The time until the bucket holds `micro_tokens`, rounded up.
-Duration wait_for(const Bucket& bucket, const RateLimit& command, uint64_t micro_tokens) {
+Duration wait_for(const TokenBucket& bucket, const RateLimit& command, uint64_t micro_tokens) {
   if (bucket.micro_tokens >= micro_tokens) {
     return {};
   }
@@ -354,18 +356,18 @@ Stamp rounded_up(Stamp end) {
 Answer take_tokens(Keys& keys, const RateLimit& command, Stamp at) {
   RETURN_IF_ERROR(keys.spaces().check_room(command.keyspace, 0, 0));
   const TableKey key(command.keyspace, RecordKind::kBucket, command.name);
-  const Table::Place place = keys.table().locate(key.view());
+  const Table::LookupHint place = keys.table().locate(key.view());
   if (!place.found()) {
     RETURN_IF_ERROR(keys.spaces().check_room_for_bucket(key.view()));
   }
-  const Bucket before = place.found() ? bucket_of(keys.table().record(place)) : Bucket{};
-  Bucket bucket = before;
+  const TokenBucket before = place.found() ? bucket_of(keys.table().record(place)) : TokenBucket{};
+  TokenBucket bucket = before;
   if (place.found()) {
     refill(bucket, command, at);
   } else {
     bucket = {Stamp::never(), at, command.burst * kMicro, 0};
   }
-  Rated rated;
+  RateLimitResult rated;
   const uint64_t cost = command.cost * kMicro;
   rated.allowed = bucket.micro_tokens >= cost;
   if (rated.allowed) {

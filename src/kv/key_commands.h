@@ -31,7 +31,7 @@ class KeyCommands {
   }
   // Does the same as run() for a Put, but avoids constructing an Answer. REQUIRES: `written` is
   // default-constructed.
-  [[nodiscard]] Status put(const Put& command, const ApplyContext& context, Written& written);
+  [[nodiscard]] Status put(const Put& command, const ApplyContext& context, PutResult& written);
   Answer run(const Put& command, const ApplyContext& context);
   Answer run(const PutMany& command, const ApplyContext& context);
   Answer run(const DeleteRange& command, const ApplyContext& context);
@@ -45,7 +45,7 @@ class KeyCommands {
   [[nodiscard]] Status check_many(const PutMany& command, const ApplyContext& context);
   void find_item(KeyHandle& handle, const ApplyContext& context);
   [[nodiscard]] Status check_work(const PutMany& command, Stamp at) const;
-  void write(KeyHandle& handle, std::string_view value, const Lifetime& lifetime, Stamp at);
+  void write(KeyHandle& handle, std::string_view value, const Expiration& lifetime, Stamp at);
   [[nodiscard]] Revision revision() const { return keys_.log().revision(); }
 
   Keys& keys_;

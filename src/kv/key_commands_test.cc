@@ -23,7 +23,7 @@ class KvKeyCommands : public KvParts {
 
 TEST_F(KvKeyCommands, the_previous_value_of_a_put_outlives_its_record) {
   set("a", "old");
-  const auto written = std::get<Written>(
+  const auto written = std::get<PutResult>(
       run(Put{.keyspace = kShop, .key = "a", .value = "new", .with_previous = true}));
   EXPECT_EQ(written.previous.value, "old");
   EXPECT_EQ(written.version, 2u);
@@ -32,7 +32,7 @@ TEST_F(KvKeyCommands, the_previous_value_of_a_put_outlives_its_record) {
 
 TEST_F(KvKeyCommands, the_revision_of_a_put_comes_after_the_expiry_that_it_causes) {
   set("a", "old", second(100));
-  const auto written = std::get<Written>(run(Put{.keyspace = kShop, .key = "a", .value = "new"}));
+  const auto written = std::get<PutResult>(run(Put{.keyspace = kShop, .key = "a", .value = "new"}));
   EXPECT_EQ(written.revision, Revision(3));
   EXPECT_EQ(written.version, 1u);
 }
@@ -46,7 +46,8 @@ TEST_F(KvKeyCommands, removing_small_keys_counts_against_the_work_limit_of_a_log
   while (keys.work() < limits::kKvWorkBytesMax - 10 * kBulkRemovalWork) {
     keys.charge_bulk_removal();
   }
-  const auto removed = std::get<Removed>(commands.run(DeleteRange{.keyspace = kShop}, context));
+  const auto removed =
+      std::get<DeleteResult>(commands.run(DeleteRange{.keyspace = kShop}, context));
   EXPECT_TRUE(removed.count == 10 && removed.more) << removed.count;
   context.at = second(101);
   spaces.put(kShop, {.keys_max = 1'500});
@@ -69,10 +70,10 @@ TEST_F(KvKeyCommands, a_batch_beyond_the_quota_writes_nothing) {
 
 TEST_F(KvKeyCommands, a_rate_limit_bucket_is_deleted_once_it_has_refilled) {
   const RateLimit take{.keyspace = kShop, .name = "b"};
-  EXPECT_TRUE(std::get<Rated>(take_tokens(keys, take, context.at)).allowed);
-  EXPECT_FALSE(std::get<Rated>(take_tokens(keys, take, context.at)).allowed);
+  EXPECT_TRUE(std::get<RateLimitResult>(take_tokens(keys, take, context.at)).allowed);
+  EXPECT_FALSE(std::get<RateLimitResult>(take_tokens(keys, take, context.at)).allowed);
   context.at = keys.next_expiry();
-  EXPECT_EQ(std::get<Expired>(run(ExpireDue{context.at, 10})).count, 1u);
+  EXPECT_EQ(std::get<ExpireResult>(run(ExpireDue{context.at, 10})).count, 1u);
   EXPECT_EQ(table.size(), 0u);
 }
 

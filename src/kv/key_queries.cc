@@ -47,11 +47,11 @@ Answer KeyQueries::answer(const Get& query, Stamp now) const {
   if (!item.found()) {
     return Status(Reason::kNoSuchKey);
   }
-  return Found{item};
+  return GetResult{item};
 }
 
 Answer KeyQueries::answer(const GetMany& query, Stamp now) const {
-  Items answer;
+  GetManyResult answer;
   answer.items.reserve(query.keys.size());
   size_t bytes = 0;
   for (const std::string_view key : query.keys) {
@@ -76,7 +76,7 @@ Answer KeyQueries::answer(const Scan& scan, Stamp now) const {
   const std::string_view limit_key = scan.range.end.empty() ? behind : end.view();
   const uint64_t items_max = bounded(scan.limit, limits::kScanItemsMax);
   const uint64_t bytes_max = bounded(scan.bytes_max, limits::kScanBytesMax);
-  Page page;
+  ScanPage page;
   page.revision = revision();
   // The client wants one random key. A pick may hit an expired key, which is rare, so try a few
   // times before falling back to an ordinary scan.
@@ -120,7 +120,7 @@ Answer KeyQueries::answer(const Scan& scan, Stamp now) const {
 
 // A group keeps only its recent key changes (`source`). Checks that a client can resume reading
 // them after the revision `after` without missing any.
-Status KeyQueries::check_position(const History& source, Revision after) const {
+Status KeyQueries::check_position(const ChangeHistory& source, Revision after) const {
   if (after < source.begin()) {
     return Status(Code::kPreconditionFailed, "compacted: the history begins after revision " +
                                                  std::to_string(source.begin().value()));
@@ -145,13 +145,13 @@ Answer KeyQueries::answer(const Changes& query, Stamp) const {
   return list;
 }
 
-Answer KeyQueries::answer(const Trail& query, Stamp) const {
-  const History& source = query.only_messages ? keys_.log().messages() : history();
+Answer KeyQueries::answer(const ReadChangeFeed& query, Stamp) const {
+  const ChangeHistory& source = query.only_messages ? keys_.log().messages() : history();
   RETURN_IF_ERROR(check_position(source, query.after));
   const uint64_t max = bounded(query.limit, limits::kScanItemsMax);
-  Trailed trailed{.through = query.after, .revision = revision()};
-  PageRoom room(query.bytes_max);
-  const bool is_complete = source.visit(query.after, [&](const History::Entry& entry) {
+  ChangeFeedPage trailed{.through = query.after, .revision = revision()};
+  PageBudget room(query.bytes_max);
+  const bool is_complete = source.visit(query.after, [&](const ChangeHistory::Entry& entry) {
     Change change = entry.change;
     if (change.kind < Change::Kind::kMessage) {
       change.value = std::string_view();
@@ -173,7 +173,8 @@ Answer KeyQueries::answer(const Trail& query, Stamp) const {
 }
 
 bool KeyQueries::is_removed(KeyspaceId keyspace) const {
-  return !keyspace.none() && keys_.spaces().record(keyspace).fate == SpaceRecord::Fate::kRemoved;
+  return !keyspace.none() &&
+         keys_.spaces().record(keyspace).fate == KeyspaceRecord::DropState::kRemoved;
 }
 
 Answer KeyQueries::answer(const Stats& query, Stamp) const {
@@ -209,7 +210,7 @@ Answer KeyQueries::answer(const Find& query, Stamp now) const {
   }
   const uint64_t items_max = bounded(query.limit, limits::kScanItemsMax);
   const uint64_t bytes_max = bounded(query.bytes_max, limits::kScanBytesMax);
-  Hits hits;
+  FindResult hits;
   hits.revision = revision();
   size_t bytes = 0;
   size_t scanned = 0;
@@ -223,7 +224,7 @@ Answer KeyQueries::answer(const Find& query, Stamp now) const {
     }
     ++scanned;
     hits.resume = at.key().substr(prefix.size());
-    Hit hit{.place = hits.resume, .item = {}};
+    IndexHit hit{.place = hits.resume, .item = {}};
     const std::string_view key = hit.place.substr(ordered_size(hit.place));
     const KeyRecord record = keys_.read(query.keyspace, key, now);
     if (record.item.found()) {

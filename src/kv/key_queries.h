@@ -25,7 +25,7 @@ class KeyQueries {
   Answer answer(const GetMany& query, Stamp now) const;
   Answer answer(const Scan& query, Stamp now) const;
   Answer answer(const Changes& query, Stamp now) const;
-  Answer answer(const Trail& query, Stamp now) const;
+  Answer answer(const ReadChangeFeed& query, Stamp now) const;
   Answer answer(const Stats& query, Stamp now) const;
   Answer answer(const Find& query, Stamp now) const;
   Answer answer(const Indexes& query, Stamp now) const;
@@ -37,8 +37,8 @@ class KeyQueries {
  private:
   // Converts a record to an Item, decompressing the value if it is wanted.
   [[nodiscard]] Item shown(const KeyRecord& record, bool with_value) const;
-  [[nodiscard]] Status check_position(const History& source, Revision after) const;
-  [[nodiscard]] const History& history() const { return keys_.log().history(); }
+  [[nodiscard]] Status check_position(const ChangeHistory& source, Revision after) const;
+  [[nodiscard]] const ChangeHistory& history() const { return keys_.log().history(); }
   [[nodiscard]] Revision revision() const { return keys_.log().revision(); }
 
   const Keys& keys_;

@@ -30,7 +30,7 @@ TEST_F(KvKeyQueries, a_scan_skips_expired_keys_and_changes_nothing) {
   set("c", "3");
   const uint64_t digest = keys.digest();
   const auto page =
-      std::get<Page>(queries.answer(Scan{.keyspace = kShop, .limit = 1}, second(101)));
+      std::get<ScanPage>(queries.answer(Scan{.keyspace = kShop, .limit = 1}, second(101)));
   ASSERT_EQ(page.items.size(), 1u);
   EXPECT_EQ(page.items[0].key, "b");
   EXPECT_EQ(page.resume, "b");
@@ -45,7 +45,8 @@ TEST_F(KvKeyQueries, change_queries_must_start_within_the_retained_history) {
                                     {6u, Code::kOk},
                                     {7u, Code::kInvalidArgument}}) {
     EXPECT_EQ(refusal_of(queries.answer(Changes{.after = Revision(after)}, context.at)), code);
-    EXPECT_EQ(refusal_of(queries.answer(Trail{.after = Revision(after)}, context.at)), code);
+    EXPECT_EQ(refusal_of(queries.answer(ReadChangeFeed{.after = Revision(after)}, context.at)),
+              code);
   }
 }
 

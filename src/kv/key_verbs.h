@@ -19,7 +19,7 @@ inline constexpr Rule kValuePart = {.max = limits::kValueBytesMax, .example = R"
 inline constexpr Rule kWithPrevious = {.text = "Return the previous value."};
 
 struct Put {
-  using Answer = Written;
+  using Answer = PutResult;
   using Response = PutResponse;
   static constexpr Verb kVerb = {
       .name = "put",
@@ -32,7 +32,7 @@ struct Put {
   KeyspaceId keyspace = {};
   std::string_view key = {};
   std::string_view value = {};
-  Lifetime lifetime = {};
+  Expiration lifetime = {};
   Condition condition = {};
   bool with_previous = false;
   [[nodiscard]] uint8_t rights() const {
@@ -51,7 +51,7 @@ struct Put {
 };
 
 struct Delete {
-  using Answer = Removed;
+  using Answer = DeleteResult;
   using Response = DeleteResponse;
   static constexpr Verb kVerb = {.name = "delete",
                                  .text = "Delete a key.",
@@ -78,12 +78,12 @@ struct Delete {
 
 // Changes the expiry of a key, but not its value, version or revisions.
 struct Touch {
-  using Answer = Touched;
+  using Answer = TouchResult;
   static constexpr Verb kVerb = {.name = "touch",
                                  .text = "Set or remove the TTL of a key.",
                                  .rights = rights::kWrite,
                                  .http = "POST /v1/kv/{key...}/touch"};
-  enum class When : uint8_t {
+  enum class TtlCondition : uint8_t {
     kAlways = 0,
     kIfForever = 1,
     kIfEnding = 2,
@@ -97,8 +97,8 @@ struct Touch {
           "to shorten it)."};
   KeyspaceId keyspace = {};
   std::string_view key = {};
-  Lifetime lifetime = {};  // the default removes the TTL, like PERSIST
-  When when = When::kAlways;
+  Expiration lifetime = {};  // the default removes the TTL, like PERSIST
+  TtlCondition when = TtlCondition::kAlways;
   static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
@@ -110,7 +110,7 @@ struct Touch {
 
 // Adds to a number that is kept as decimal text; an absent key counts as 0.
 struct Increment {
-  using Answer = Counted;
+  using Answer = IncrementResult;
   static constexpr Verb kVerb = {
       .name = "increment",
       .text = "Add to a number atomically.",
@@ -122,7 +122,7 @@ struct Increment {
   KeyspaceId keyspace = {};
   std::string_view key = {};
   int64_t delta = 1;
-  Lifetime lifetime = Lifetime::keep();
+  Expiration lifetime = Expiration::keep();
   static constexpr void fields(auto& self, auto& io) {
     io("keyspace", self.keyspace, kInKeyspace);
     io("key", self.key, kKeyName);
@@ -133,7 +133,7 @@ struct Increment {
 };
 
 struct Append {
-  using Answer = Written;
+  using Answer = PutResult;
   using Response = SizeResponse;
   static constexpr Verb kVerb = {.name = "append",
                                  .text = "Append to a value.",
@@ -153,7 +153,7 @@ struct Append {
 
 // Overwrites a part of the value. A gap between the old end and the offset is filled with zeros.
 struct SetRange {
-  using Answer = Written;
+  using Answer = PutResult;
   using Response = SizeResponse;
   static constexpr Verb kVerb = {.name = "set_range",
                                  .text = "Overwrite a part of a value.",
@@ -179,7 +179,7 @@ struct SetRange {
 // Takes `cost` tokens from a token bucket, if it has that many. The bucket holds at most `burst`
 // tokens, and is refilled at a rate of `tokens` per `period`. A new bucket starts full.
 struct RateLimit {
-  using Answer = Rated;
+  using Answer = RateLimitResult;
   static constexpr Verb kVerb = {.name = "rate_limit",
                                  .text = "Take tokens from a rate limiter, atomically.",
                                  .rights = rights::kWrite,
@@ -226,6 +226,6 @@ struct RateLimit {
 
 namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 5> kNamesOf<kv::Touch::When> = {
+inline constexpr std::array<std::string_view, 5> kNamesOf<kv::Touch::TtlCondition> = {
     "always", "if_forever", "if_ending", "if_later", "if_sooner"};
 }  // namespace quorate::verb

@@ -22,7 +22,7 @@ int64_t stored_size(std::string_view name, const KeyRecord& record) {
 }
 
 // A key's contribution to the usage of its keyspace, multiplied by `sign`.
-Amount amount_of(std::string_view name, const KeyRecord& record, int64_t sign) {
+UsageDelta amount_of(std::string_view name, const KeyRecord& record, int64_t sign) {
   return {sign, sign * static_cast<int64_t>(name.size() + record.item.value_bytes),
           sign * record.saved(), sign * has_end(record.item.expires),
           sign * has_end(record.item.expires) * stored_size(name, record)};
@@ -42,7 +42,7 @@ Stamp expiry_of(std::string_view table_key, std::string_view record) {
   return Stamp::never();
 }
 
-void set_due(Due& due, std::string_view table_key, Stamp before, Stamp after) {
+void set_due(DeadlineQueue& due, std::string_view table_key, Stamp before, Stamp after) {
   if (before == after) {
     return;
   }
@@ -170,10 +170,10 @@ void Keys::write(KeyHandle& handle, std::string_view value, Stamp expires, redis
                  Stamp fields_expire) {
   const Item& before = handle.item;
   const bool is_string = type == redis::Type::kString;
-  redis::Head head;
+  redis::CollectionHeader head;
   const bool is_valid = is_string || redis::parse_head(value, head);
   ASSERT(is_valid);
-  const redis::Head old_head = head_of(handle);
+  const redis::CollectionHeader old_head = head_of(handle);
   // Wake blocked clients if this write can be what they wait for: a new list or sorted set (BLPOP,
   // BZPOPMIN), or any change of a stream (XREAD).
   if (!is_string && (type == redis::Type::kStream || type != before.type)) {
@@ -247,7 +247,7 @@ bool Keys::plan_entries(KeyHandle& handle, std::string_view value) {
 
 void Keys::remove(KeyHandle& handle, Change::Kind kind, bool keeps_rows) {
   ASSERT(handle.place.found());
-  const redis::Head head = head_of(handle);
+  const redis::CollectionHeader head = head_of(handle);
   const bool was_string = !handle.item.is_collection();
   if (handle.item.type == redis::Type::kStream) {
     log_.bump_wake_count();  // XREADGROUP clients must unblock when their stream is deleted
@@ -306,7 +306,7 @@ void Keys::touch(KeyHandle& handle, Stamp expires) {
             {.kind = Change::Kind::kTouch, .key = handle.name, .version = item.version}, expires);
 }
 
-void Keys::put_expiring(const Table::Place& place, std::string_view record, Stamp before,
+void Keys::put_expiring(const Table::LookupHint& place, std::string_view record, Stamp before,
                         Stamp after) {
   set_due(due_, place.key(), before, after);
   if (!place.found()) {
@@ -323,7 +323,7 @@ void Keys::erase(std::string_view table_key, Change::Kind kind) {
     remove(handle, kind);
     return;
   }
-  const Table::Place place = table_.locate(table_key);
+  const Table::LookupHint place = table_.locate(table_key);
   ASSERT(place.found());
   set_due(due_, table_key, expiry_of(table_key, table_.record(place)), Stamp::never());
   count_if_bucket(table_key, -1);
@@ -358,14 +358,14 @@ bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
   if (!parse_key(key, parts)) {
     return false;
   }
-  const auto derive_end = [&](Due& due, Stamp end) {
+  const auto derive_end = [&](DeadlineQueue& due, Stamp end) {
     set_due(due, key, sign > 0 ? Stamp::never() : end, sign > 0 ? end : Stamp::never());
   };
   if (parts.kind >= RecordKind::kRow) {
     return rows_.derive(key, record, sign);
   }
   if (parts.kind == RecordKind::kBucket) {
-    Bucket bucket;
+    TokenBucket bucket;
     if (!parse_bucket(record, bucket)) {
       return false;
     }
@@ -374,7 +374,7 @@ bool Keys::derive(std::string_view key, std::string_view record, int64_t sign) {
     return true;
   }
   if (is_mark(parts)) {
-    FenceMark mark;
+    FenceWatermark mark;
     if (!parse_mark(record, mark)) {
       return false;
     }
@@ -434,7 +434,7 @@ void Keys::check_field_ttls(std::string_view table_key, const KeyRecord& record)
 void Keys::check_invariants() const {
   table_.check_invariants();
   due_.check_invariants();
-  std::map<KeyspaceId, Amount> counted;
+  std::map<KeyspaceId, UsageDelta> counted;
   size_t ending = 0;
   size_t with_field_ttls = 0;
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {

@@ -43,7 +43,8 @@ inline constexpr uint64_t kIndexingWork = 2;
 inline constexpr uint64_t kRemovedPerWork = 8;
 inline constexpr uint64_t kBulkRemovalWork = 128;
 // Converts between two units of CPU work. The code in src/kv counts copied bytes, and Redis
-// commands count "steps" (redis::Budget). One step takes about as long as copying this many bytes.
+// commands count "steps" (redis::WorkBudget). One step takes about as long as copying this many
+// bytes.
 inline constexpr uint64_t kWorkPerStep = 64;
 
 // A key that is about to be written. Keys::find() fills in its current record and its position in
@@ -57,7 +58,7 @@ struct KeyHandle : KeyRecord {
   KeyspaceId keyspace;
   std::string_view name;
   TableKey key;
-  Table::Place place;
+  Table::LookupHint place;
   std::string unpacked;
 };
 
@@ -67,12 +68,14 @@ class Keys {
   class Publisher {
    public:
     virtual ~Publisher() = default;
-    // Sends one notification. Returns the CPU work that this took, in the unit of redis::Budget.
+    // Sends one notification. Returns the CPU work that this took, in the unit of
+    // redis::WorkBudget.
     virtual uint64_t publish(redis::Event event, std::string_view name,
                              const KeyHandle& handle) = 0;
   };
 
-  Keys(Table& table, ChangeLog& log, Rows& rows, Spaces& spaces, SecondaryIndexes& indexes)
+  Keys(Table& table, ChangeLog& log, RedisRows& rows, KeyspaceTable& spaces,
+       SecondaryIndexes& indexes)
       : table_(table), log_(log), rows_(rows), spaces_(spaces), indexes_(indexes) {}
   void set_publisher(Publisher* publisher) { publisher_ = publisher; }
 
@@ -107,7 +110,8 @@ class Keys {
   // Besides users' keys, the table stores rate limit buckets and fencing tokens, which also expire.
   // Writes such a record, and moves its expiry time from `before` to `after`. `before` is never()
   // for a new record.
-  void put_expiring(const Table::Place& place, std::string_view record, Stamp before, Stamp after);
+  void put_expiring(const Table::LookupHint& place, std::string_view record, Stamp before,
+                    Stamp after);
   // Removes any record from the table: a user's key, a rate limit bucket, a fencing token or an
   // index record. The removal of a user's key, even an expired one, is added to the change log as
   // `kind`. REQUIRES: the record exists, and `table_key` does not point into the table.
@@ -122,15 +126,16 @@ class Keys {
 
   // Updates the derived in-memory data, such as the expiry queue and the sizes of keyspaces, when a
   // table record is added (`sign` is 1) or removed (-1). Called while a snapshot is restored, and
-  // when Undo rolls back changes. Returns false if the record is malformed.
+  // when UndoLog rolls back changes. Returns false if the record is malformed.
   [[nodiscard]] bool derive(std::string_view key, std::string_view record, int64_t sign);
   // Clears all in-memory data that is derived from the table, before a snapshot is restored.
   void clear();
 
   // Looks a key up for a read. Returns an empty record if the key does not exist or has expired.
   [[nodiscard]] KeyRecord read(KeyspaceId keyspace, std::string_view key, Stamp now) const;
-  // Like Spaces::check_room(), for a write that has called find(). If expired keys may still take
-  // up the room, the error is kOverloaded instead of kQuotaExceeded, so that the client retries.
+  // Like KeyspaceTable::check_room(), for a write that has called find(). If expired keys may still
+  // take up the room, the error is kOverloaded instead of kQuotaExceeded, so that the client
+  // retries.
   [[nodiscard]] Status check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, Stamp at,
                                   bool has_grown = false) const;
   // Fails if writing `value` to the key would exceed the quota or violate a unique index.
@@ -143,9 +148,9 @@ class Keys {
   // bytes. It includes writing, compressing and parsing values.
   [[nodiscard]] uint64_t work() const { return work_ + indexes_.work(); }
   // The CPU work that the Redis commands of the current log entry have done, in the unit of
-  // redis::Budget ("steps").
+  // redis::WorkBudget ("steps").
   [[nodiscard]] uint64_t steps() const { return steps_; }
-  // The same for all entries so far; see Hosted::steps().
+  // The same for all entries so far; see AnyMachine::steps().
   [[nodiscard]] uint64_t total_steps() const { return total_steps_; }
   // The number of keys that this replica has removed because of their TTL. The count is not
   // replicated.
@@ -155,10 +160,10 @@ class Keys {
   [[nodiscard]] bool must_stop() const { return work() >= limits::kKvWorkBytesMax; }
   [[nodiscard]] uint64_t digest() const;
   [[nodiscard]] const Table& table() const { return table_; }
-  [[nodiscard]] const Due& due() const { return due_; }
-  [[nodiscard]] const Due& fields_due() const { return fields_due_; }
+  [[nodiscard]] const DeadlineQueue& due() const { return due_; }
+  [[nodiscard]] const DeadlineQueue& fields_due() const { return fields_due_; }
   [[nodiscard]] const ChangeLog& log() const { return log_; }
-  [[nodiscard]] const Spaces& spaces() const { return spaces_; }
+  [[nodiscard]] const KeyspaceTable& spaces() const { return spaces_; }
   [[nodiscard]] const SecondaryIndexes& indexes() const { return indexes_; }
   // Checks the invariants of the table and of all data that is derived from it.
   void check_invariants() const;
@@ -188,8 +193,8 @@ class Keys {
 
   Table& table_;
   ChangeLog& log_;
-  Rows& rows_;
-  Spaces& spaces_;
+  RedisRows& rows_;
+  KeyspaceTable& spaces_;
   SecondaryIndexes& indexes_;
   Publisher* publisher_ = nullptr;
   Index entry_;  // log index of the current command
@@ -198,8 +203,8 @@ class Keys {
   uint64_t total_steps_ = 0;
   uint64_t expired_keys_ = 0;
   std::string stored_;  // the value of the current write, if it is compressed or copied
-  Due due_;
-  Due fields_due_;
+  DeadlineQueue due_;
+  DeadlineQueue fields_due_;
 };
 
 }  // namespace quorate::kv

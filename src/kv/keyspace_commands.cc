@@ -12,9 +12,9 @@ namespace quorate::kv {
 // may thus arrive twice or out of order, and are ignored unless their revision is newer.
 Answer KeyspaceCommands::run(const SetKeyspace& command, const ApplyContext&) {
   RETURN_IF_ERROR(spaces_.check_lives(command.keyspace));
-  SpaceRecord record = spaces_.record(command.keyspace);
+  KeyspaceRecord record = spaces_.record(command.keyspace);
   if (command.revision <= record.revision) {
-    return Settled{};
+    return AdminResult{};
   }
   record.revision = command.revision;
   record.keys_max = command.keys_max;
@@ -25,30 +25,30 @@ Answer KeyspaceCommands::run(const SetKeyspace& command, const ApplyContext&) {
 // The new compression threshold only applies to later writes. Existing values are not recompressed.
 Answer KeyspaceCommands::run(const SetCompression& command, const ApplyContext&) {
   RETURN_IF_ERROR(spaces_.check_lives(command.keyspace));
-  SpaceRecord record = spaces_.record(command.keyspace);
+  KeyspaceRecord record = spaces_.record(command.keyspace);
   if (command.revision <= record.compress_revision) {
-    return Settled{};
+    return AdminResult{};
   }
   record.compress_revision = command.revision;
   record.compress_above = command.above;
   return store_settings(command.keyspace, record, command.revision);
 }
 
-Answer KeyspaceCommands::store_settings(KeyspaceId keyspace, const SpaceRecord& record,
+Answer KeyspaceCommands::store_settings(KeyspaceId keyspace, const KeyspaceRecord& record,
                                         uint64_t revision) {
   spaces_.put(keyspace, record);
   log_.note(keyspace, {.kind = Change::Kind::kSettle, .version = revision});
-  return Settled{1};
+  return AdminResult{1};
 }
 
 // The record of a dropped keyspace stays as a permanent tombstone, which rejects writes that were
 // still in flight.
 Answer KeyspaceCommands::run(const DropKeyspace& command, const ApplyContext&) {
-  SpaceRecord record = spaces_.record(command.keyspace);
-  if (record.fate != SpaceRecord::Fate::kLives) {
-    return Settled{};
+  KeyspaceRecord record = spaces_.record(command.keyspace);
+  if (record.fate != KeyspaceRecord::DropState::kLives) {
+    return AdminResult{};
   }
-  record.fate = SpaceRecord::Fate::kIsRemoved;
+  record.fate = KeyspaceRecord::DropState::kIsRemoved;
   spaces_.put(command.keyspace, record);
   // Cancel the pending index and cleanup work of the keyspace's Redis databases. The background
   // cleanup of the whole keyspace will erase those databases and their indexes anyway.
@@ -59,7 +59,7 @@ Answer KeyspaceCommands::run(const DropKeyspace& command, const ApplyContext&) {
   needs_cleanup_.insert(command.keyspace);
   rows_.drop_meta_rows(command.keyspace);
   log_.note(command.keyspace, {.kind = Change::Kind::kDrop});
-  return Settled{1};
+  return AdminResult{1};
 }
 
 Answer KeyspaceCommands::run(const CreateIndex& command, const ApplyContext&) {
@@ -67,7 +67,7 @@ Answer KeyspaceCommands::run(const CreateIndex& command, const ApplyContext&) {
   const Result<bool> is_new = indexes_.create(command, spaces_.usage(command.keyspace).keys > 0);
   RETURN_IF_ERROR(is_new);
   if (!*is_new) {
-    return Settled{};
+    return AdminResult{};
   }
   if (indexes_.has_work(command.keyspace)) {
     needs_cleanup_.insert(command.keyspace);
@@ -76,16 +76,16 @@ Answer KeyspaceCommands::run(const CreateIndex& command, const ApplyContext&) {
                                .key = command.index,
                                .value = command.path,
                                .version = command.unique ? 1u : 0u});
-  return Settled{1};
+  return AdminResult{1};
 }
 
 Answer KeyspaceCommands::run(const DropIndex& command, const ApplyContext&) {
   if (!indexes_.drop(command)) {
-    return Settled{};
+    return AdminResult{};
   }
   needs_cleanup_.insert(command.keyspace);
   log_.note(command.keyspace, {.kind = Change::Kind::kUnindex, .key = command.index});
-  return Settled{1};
+  return AdminResult{1};
 }
 
 // ---- incremental cleanup ------------------------------------------------------------------------
@@ -95,13 +95,13 @@ Answer KeyspaceCommands::run(const Cleanup& command, const ApplyContext& context
   uint64_t left = max;
   while (left > 0 && !needs_cleanup_.empty() && !keys_.must_stop()) {
     const KeyspaceId keyspace = *needs_cleanup_.begin();
-    const bool is_dropped = spaces_.record(keyspace).fate == SpaceRecord::Fate::kIsRemoved;
+    const bool is_dropped = spaces_.record(keyspace).fate == KeyspaceRecord::DropState::kIsRemoved;
     if (is_dropped ? clean_up_dropped(keyspace, left)
                    : indexes_.maintain(keyspace, context.at, left)) {
       needs_cleanup_.erase(keyspace);
     }
   }
-  return Settled{max - left};
+  return AdminResult{max - left};
 }
 
 // Removes up to `left` records of a database: keys, rate limit buckets, fencing tokens and indexes.
@@ -143,8 +143,8 @@ bool KeyspaceCommands::clean_up_dropped(KeyspaceId keyspace, uint64_t& left) {
     return false;  // updating the record below counts as a step
   }
   --left;
-  SpaceRecord record = spaces_.record(keyspace);
-  record.fate = SpaceRecord::Fate::kRemoved;
+  KeyspaceRecord record = spaces_.record(keyspace);
+  record.fate = KeyspaceRecord::DropState::kRemoved;
   spaces_.put(keyspace, record);
   return true;
 }

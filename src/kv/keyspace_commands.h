@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // KeyspaceCommands: changes the settings and indexes of keyspaces, and drops keyspaces. Long work
 // is done incrementally by Cleanup commands, which the leader proposes until the work is finished.
-// Unlike writes of keys, these commands cannot be rolled back (see Undo). Invariant:
+// Unlike writes of keys, these commands cannot be rolled back (see UndoLog). Invariant:
 //
 //   1. needs_cleanup_ has exactly the keyspaces that are being removed or have unfinished index
 //      work.
@@ -18,7 +18,7 @@ namespace quorate::kv {
 
 class KeyspaceCommands {
  public:
-  KeyspaceCommands(Keys& keys, ChangeLog& log, Rows& rows, Spaces& spaces,
+  KeyspaceCommands(Keys& keys, ChangeLog& log, RedisRows& rows, KeyspaceTable& spaces,
                    SecondaryIndexes& indexes)
       : keys_(keys), log_(log), rows_(rows), spaces_(spaces), indexes_(indexes) {}
 
@@ -36,15 +36,15 @@ class KeyspaceCommands {
   void check_invariants() const { ASSERT(needs_cleanup_ == with_work()); }
 
  private:
-  Answer store_settings(KeyspaceId keyspace, const SpaceRecord& record, uint64_t revision);
+  Answer store_settings(KeyspaceId keyspace, const KeyspaceRecord& record, uint64_t revision);
   [[nodiscard]] bool clean_up_dropped(KeyspaceId keyspace, uint64_t& left);
   [[nodiscard]] bool clear_database(KeyspaceId keyspace, uint64_t& left);
   [[nodiscard]] std::set<KeyspaceId> with_work() const;
 
   Keys& keys_;
   ChangeLog& log_;
-  Rows& rows_;
-  Spaces& spaces_;
+  RedisRows& rows_;
+  KeyspaceTable& spaces_;
   SecondaryIndexes& indexes_;
   std::set<KeyspaceId> needs_cleanup_;
 };

@@ -14,7 +14,7 @@ class KvKeyspaceCommands : public KvParts {
   uint64_t steps_of(const V& command) {
     const Answer answer = commands.run(command, next());
     commands.check_invariants();
-    return std::get<Settled>(answer).steps;
+    return std::get<AdminResult>(answer).steps;
   }
 
   KeyspaceCommands commands{keys, log, rows, spaces, indexes};
@@ -42,7 +42,7 @@ TEST_F(KvKeyspaceCommands, a_dropped_keyspace_is_deleted_incrementally_but_keeps
   }
   EXPECT_FALSE(commands.has_work());
   EXPECT_EQ(table.size(), 1u);
-  EXPECT_EQ(spaces.record(kShop).fate, SpaceRecord::Fate::kRemoved);
+  EXPECT_EQ(spaces.record(kShop).fate, KeyspaceRecord::DropState::kRemoved);
 }
 
 TEST_F(KvKeyspaceCommands, a_drop_covers_the_databases_of_its_keyspace_and_no_others) {

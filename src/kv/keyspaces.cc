@@ -34,12 +34,12 @@ bool is_default(std::string_view name) { return name == kDefaultKeyspace; }
 Keyspace default_keyspace() {
   Keyspace keyspace;
   keyspace.name = kDefaultKeyspace;
-  keyspace.settings.stage = KeyspaceSettings::Stage::kReady;
+  keyspace.settings.stage = KeyspaceSettings::LifecycleStage::kReady;
   keyspace.settings.revision = 0;
   return keyspace;
 }
 
-Result<Keyspace> catalogued(const meta::Object& object) {
+Result<Keyspace> catalogued(const meta::CatalogObject& object) {
   Result<KeyspaceSettings> settings = decode_settings(object.options);
   RETURN_IF_ERROR(settings);
   Keyspace keyspace;
@@ -72,7 +72,7 @@ Status check_name(const std::string& name) {
 
 uint64_t share_of(uint64_t quota, size_t groups) { return (quota + groups - 1) / groups; }
 
-void apply_wishes(const Keyspaces::Wishes& wishes, KeyspaceSettings& settings) {
+void apply_wishes(const Keyspaces::SettingsUpdate& wishes, KeyspaceSettings& settings) {
   settings.keys_max = wishes.keys_max.value_or(settings.keys_max);
   settings.bytes_max = wishes.bytes_max.value_or(settings.bytes_max);
   settings.compress_above = wishes.compress_above.value_or(settings.compress_above);
@@ -140,7 +140,7 @@ Result<KeyspaceSettings> decode_settings(std::string_view bytes) {
   KeyspaceSettings settings;
   const uint8_t version = reader.u8();
   const uint8_t stage = reader.u8();
-  settings.stage = static_cast<KeyspaceSettings::Stage>(stage);
+  settings.stage = static_cast<KeyspaceSettings::LifecycleStage>(stage);
   settings.revision = reader.varint();
   settings.keys_max = reader.varint();
   settings.bytes_max = reader.varint();
@@ -148,7 +148,7 @@ Result<KeyspaceSettings> decode_settings(std::string_view bytes) {
     settings.compress_above = reader.varint();
   }
   if (!reader.done() || version == 0 || version > kSettingsVersion ||
-      stage > static_cast<uint8_t>(KeyspaceSettings::Stage::kDropping)) {
+      stage > static_cast<uint8_t>(KeyspaceSettings::LifecycleStage::kDropping)) {
     return Status(Code::kCorrupted, "cannot decode the settings of a keyspace");
   }
   return settings;
@@ -160,7 +160,7 @@ std::optional<Keyspace> Keyspaces::find_here(const std::string& name) const {
   const LocalRead here =
       proposer_.read_here(meta::kMetaGroup, ServiceId::kMeta, {Consistency::kEventual, {}});
   const auto* const state = typed<meta::State>(here.machine);
-  std::optional<meta::Object> object;
+  std::optional<meta::CatalogObject> object;
   if (state != nullptr) {
     object = state->object(ServiceId::kKv, name);
   }
@@ -186,7 +186,7 @@ void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_
         done(status, keyspace_of(keyspace.id, db));
       });
   const std::optional<Keyspace> here = find_here(parent);
-  if (here.has_value() && here->settings.stage == KeyspaceSettings::Stage::kReady) {
+  if (here.has_value() && here->settings.stage == KeyspaceSettings::LifecycleStage::kReady) {
     enter(*here, finish);
     return;
   }
@@ -194,8 +194,8 @@ void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_
       parent,
       [this, finish, is_internal](const Status& status, Keyspace found) {
         // Internal work does not finish a change of the settings, which the node might refuse.
-        if (is_internal && found.settings.stage == KeyspaceSettings::Stage::kSettling) {
-          found.settings.stage = KeyspaceSettings::Stage::kReady;
+        if (is_internal && found.settings.stage == KeyspaceSettings::LifecycleStage::kSettling) {
+          found.settings.stage = KeyspaceSettings::LifecycleStage::kReady;
         }
         if (status.ok()) {
           enter(found, finish);
@@ -208,12 +208,12 @@ void Keyspaces::resolve(const std::string& name, Done<KeyspaceId> done, bool is_
 
 void Keyspaces::enter(const Keyspace& found, const Shared& done) {
   switch (found.settings.stage) {
-    case KeyspaceSettings::Stage::kReady:
+    case KeyspaceSettings::LifecycleStage::kReady:
       api_.define(found.id, found.partitions);
       (*done)({}, found);
       return;
-    case KeyspaceSettings::Stage::kSettling: apply_settings(found, done); return;
-    case KeyspaceSettings::Stage::kDropping: break;
+    case KeyspaceSettings::LifecycleStage::kSettling: apply_settings(found, done); return;
+    case KeyspaceSettings::LifecycleStage::kDropping: break;
   }
   (*done)(no_such(found.name), {});
 }
@@ -235,7 +235,7 @@ void Keyspaces::find(const std::string& name, Done<Keyspace> done) {
 void Keyspaces::find_catalogued(const std::string& name, Done<Keyspace> done, bool is_internal) {
   meta_.query(
       meta::GetObject{ServiceId::kKv, name}, {},
-      [name, done = std::move(done)](const meta::Answer& answer, const Origin&) mutable {
+      [name, done = std::move(done)](const meta::Answer& answer, const AnswerOrigin&) mutable {
         Result<Keyspace> found = catalogued(answer);
         if (found.ok()) {
           done({}, *found);
@@ -251,41 +251,42 @@ void Keyspaces::find_catalogued(const std::string& name, Done<Keyspace> done, bo
 }
 
 void Keyspaces::list(const std::string& after, uint32_t limit, Done<List> done, ReadMode mode) {
-  meta_.query(meta::ListObjects{ServiceId::kKv, after, limit}, mode,
-              [after, done = std::move(done)](const meta::Answer& answer, const Origin&) mutable {
-                const auto* found = answer.ok() ? std::get_if<meta::ObjectList>(&*answer) : nullptr;
-                if (found == nullptr) {
-                  if (answer.ok()) {
-                    done(Status(Code::kCorrupted, "unexpected response type"), {});
-                  } else {
-                    done(answer.status(), {});
-                  }
-                  return;
-                }
-                List list{.keyspaces = {}, .more = found->more};
-                // The default keyspace exists even if it was never stored. Insert it in sort order.
-                bool has_default = after >= kDefaultKeyspace;
-                for (const meta::Object& object : found->objects) {
-                  if (!has_default && object.name >= kDefaultKeyspace) {
-                    has_default = true;
-                    if (!is_default(object.name)) {
-                      list.keyspaces.push_back(default_keyspace());
-                    }
-                  }
-                  if (Result<Keyspace> keyspace = catalogued(object); keyspace.ok()) {
-                    list.keyspaces.push_back(std::move(*keyspace));
-                  }
-                }
-                if (!has_default && !found->more) {
-                  list.keyspaces.push_back(default_keyspace());
-                }
-                done({}, list);
-              });
+  meta_.query(
+      meta::ListObjects{ServiceId::kKv, after, limit}, mode,
+      [after, done = std::move(done)](const meta::Answer& answer, const AnswerOrigin&) mutable {
+        const auto* found = answer.ok() ? std::get_if<meta::ObjectList>(&*answer) : nullptr;
+        if (found == nullptr) {
+          if (answer.ok()) {
+            done(Status(Code::kCorrupted, "unexpected response type"), {});
+          } else {
+            done(answer.status(), {});
+          }
+          return;
+        }
+        List list{.keyspaces = {}, .more = found->more};
+        // The default keyspace exists even if it was never stored. Insert it in sort order.
+        bool has_default = after >= kDefaultKeyspace;
+        for (const meta::CatalogObject& object : found->objects) {
+          if (!has_default && object.name >= kDefaultKeyspace) {
+            has_default = true;
+            if (!is_default(object.name)) {
+              list.keyspaces.push_back(default_keyspace());
+            }
+          }
+          if (Result<Keyspace> keyspace = catalogued(object); keyspace.ok()) {
+            list.keyspaces.push_back(std::move(*keyspace));
+          }
+        }
+        if (!has_default && !found->more) {
+          list.keyspaces.push_back(default_keyspace());
+        }
+        done({}, list);
+      });
 }
 
 // ---- create, change ----------------------------------------------------------------------------
 
-void Keyspaces::create(const Creation& creation, Done<Keyspace> done) {
+void Keyspaces::create(const CreateRequest& creation, Done<Keyspace> done) {
   const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
   Status problem =
       database_named(creation.name) != 0 ? is_database(creation.name) : check_name(creation.name);
@@ -302,7 +303,7 @@ void Keyspaces::create(const Creation& creation, Done<Keyspace> done) {
     return;
   }
   const std::optional<Keyspace> here = find_here(creation.name);
-  if (!here.has_value() || here->settings.stage != KeyspaceSettings::Stage::kDropping) {
+  if (!here.has_value() || here->settings.stage != KeyspaceSettings::LifecycleStage::kDropping) {
     create_object(creation, shared);
     return;
   }
@@ -317,12 +318,12 @@ void Keyspaces::create(const Creation& creation, Done<Keyspace> done) {
   });
 }
 
-void Keyspaces::create_object(const Creation& creation, const Shared& done) {
+void Keyspaces::create_object(const CreateRequest& creation, const Shared& done) {
   KeyspaceSettings settings;
   apply_wishes(creation.wishes, settings);
   meta_.apply(
       meta::CreateObject{ServiceId::kKv, creation.name, creation.partitions, encode(settings)},
-      [this, done](const meta::Answer& answer, const Origin&) {
+      [this, done](const meta::Answer& answer, const AnswerOrigin&) {
         Result<Keyspace> created = catalogued(answer);
         if (!created.ok()) {
           (*done)(created.status(), {});
@@ -333,13 +334,13 @@ void Keyspaces::create_object(const Creation& creation, const Shared& done) {
       Duration::seconds(10), creation.key);
 }
 
-void Keyspaces::change(const std::string& name, const Wishes& wishes, Done<Keyspace> done) {
+void Keyspaces::change(const std::string& name, const SettingsUpdate& wishes, Done<Keyspace> done) {
   if (database_named(name) != 0) {
     return done(is_database(name), {});
   }
   const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
   find(name, [this, wishes, shared](const Status& status, const Keyspace& found) {
-    if (!status.ok() || found.settings.stage == KeyspaceSettings::Stage::kDropping) {
+    if (!status.ok() || found.settings.stage == KeyspaceSettings::LifecycleStage::kDropping) {
       if (status.ok()) {
         (*shared)(no_such(found.name), {});
       } else {
@@ -348,7 +349,7 @@ void Keyspaces::change(const std::string& name, const Wishes& wishes, Done<Keysp
       return;
     }
     KeyspaceSettings settings = found.settings;
-    settings.stage = KeyspaceSettings::Stage::kSettling;
+    settings.stage = KeyspaceSettings::LifecycleStage::kSettling;
     ++settings.revision;
     apply_wishes(wishes, settings);
     write_down(found, settings, [this, shared](const Status& written, const Keyspace& changed) {
@@ -363,7 +364,7 @@ void Keyspaces::change(const std::string& name, const Wishes& wishes, Done<Keysp
 
 void Keyspaces::write_down(const Keyspace& keyspace, const KeyspaceSettings& settings,
                            Done<Keyspace> done) {
-  auto finish = [done = std::move(done)](const meta::Answer& answer, const Origin&) mutable {
+  auto finish = [done = std::move(done)](const meta::Answer& answer, const AnswerOrigin&) mutable {
     Result<Keyspace> written = catalogued(answer);
     if (written.ok()) {
       done({}, *written);
@@ -408,7 +409,7 @@ void Keyspaces::apply_settings(const Keyspace& keyspace, const Shared& done) {
 
 void Keyspaces::finish_settling(const Keyspace& keyspace, const Shared& done) {
   KeyspaceSettings settings = keyspace.settings;
-  settings.stage = KeyspaceSettings::Stage::kReady;
+  settings.stage = KeyspaceSettings::LifecycleStage::kReady;
   write_down(keyspace, settings,
              [this, name = keyspace.name, done](const Status& status, const Keyspace& ready) {
                if (status.code() != Code::kPreconditionFailed) {
@@ -435,7 +436,7 @@ void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
     return;
   }
   find(name, [this, shared](const Status& status, const Keyspace& found) {
-    if (!status.ok() || found.settings.stage == KeyspaceSettings::Stage::kDropping) {
+    if (!status.ok() || found.settings.stage == KeyspaceSettings::LifecycleStage::kDropping) {
       if (status.ok()) {
         finish_drop(found, shared);
       } else {
@@ -446,7 +447,7 @@ void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
     // Refuse the drop while the cache service has settings for this keyspace. The cache would go on
     // serving and saving the keyspace's values.
     meta_.query(meta::GetObject{ServiceId::kCache, found.name}, {},
-                [this, found, shared](const meta::Answer& region, const Origin&) {
+                [this, found, shared](const meta::Answer& region, const AnswerOrigin&) {
                   if (region.status().code() == Code::kNotFound) {
                     return begin_drop(found, shared);
                   }
@@ -461,7 +462,7 @@ void Keyspaces::drop(const std::string& name, Done<Keyspace> done) {
 
 void Keyspaces::begin_drop(const Keyspace& keyspace, const Shared& done) {
   KeyspaceSettings settings = keyspace.settings;
-  settings.stage = KeyspaceSettings::Stage::kDropping;
+  settings.stage = KeyspaceSettings::LifecycleStage::kDropping;
   write_down(keyspace, settings, [this, done](const Status& written, const Keyspace& dropping) {
     if (written.ok()) {
       finish_drop(dropping, done);
@@ -480,7 +481,7 @@ void Keyspaces::finish_drop(const Keyspace& keyspace, const Shared& done) {
     }
     meta::ChangeObject change = change_of(keyspace);
     change.remove = true;
-    meta_.apply(change, [keyspace, done](const meta::Answer& answer, const Origin&) {
+    meta_.apply(change, [keyspace, done](const meta::Answer& answer, const AnswerOrigin&) {
       const bool is_gone = answer.ok() || answer.status().code() == Code::kNotFound;
       (*done)(is_gone ? Status() : answer.status(), keyspace);
     });
@@ -490,24 +491,25 @@ void Keyspaces::finish_drop(const Keyspace& keyspace, const Shared& done) {
 // Sends an idempotent command to every group of the keyspace. Reports the first failure, if any.
 void Keyspaces::tell_groups(const Keyspace& keyspace, const Command& command,
                             UniqueFunction<void(const Status&)> done) {
-  struct Join {
+  struct FanOut {
     size_t left = 0;
     Status failure;
     UniqueFunction<void(const Status&)> done;
   };
   const std::vector<GroupId> groups = api_.groups_of(keyspace.id, {});
-  const auto join = std::make_shared<Join>();
+  const auto join = std::make_shared<FanOut>();
   join->left = groups.size();
   join->done = std::move(done);
   for (const GroupId group : groups) {
-    api_.send_control(group, command, {}, [join](const Result<Settled>& settled, const Origin&) {
-      if (!settled.ok() && join->failure.ok()) {
-        join->failure = settled.status();
-      }
-      if (--join->left == 0) {
-        join->done(join->failure);
-      }
-    });
+    api_.send_control(group, command, {},
+                      [join](const Result<AdminResult>& settled, const AnswerOrigin&) {
+                        if (!settled.ok() && join->failure.ok()) {
+                          join->failure = settled.status();
+                        }
+                        if (--join->left == 0) {
+                          join->done(join->failure);
+                        }
+                      });
   }
 }
 

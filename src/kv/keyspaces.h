@@ -49,8 +49,8 @@ struct KeyspaceSettings {
   // Says how far the creation, change or removal of the keyspace has got. New settings are stored
   // in the catalogue as kSettling, then sent to the data groups, and then marked kReady. A crash
   // can interrupt these steps, so any client that finds kSettling or kDropping may complete them.
-  enum class Stage : uint8_t { kSettling = 0, kReady = 1, kDropping = 2 };
-  Stage stage = Stage::kSettling;
+  enum class LifecycleStage : uint8_t { kSettling = 0, kReady = 1, kDropping = 2 };
+  LifecycleStage stage = LifecycleStage::kSettling;
   uint64_t revision = 1;  // grows with each change
   uint64_t keys_max = 0;  // the quota for all groups together; 0: no quota
   uint64_t bytes_max = 0;
@@ -78,15 +78,15 @@ class Keyspaces {
   using Done = UniqueFunction<void(const Status&, const T&)>;
 
   // Requested settings. An unset field leaves its setting unchanged.
-  struct Wishes {
+  struct SettingsUpdate {
     std::optional<uint64_t> keys_max = {};
     std::optional<uint64_t> bytes_max = {};
     std::optional<uint64_t> compress_above = {};
   };
-  struct Creation {
+  struct CreateRequest {
     std::string name;
     uint32_t partitions = 1;
-    Wishes wishes = {};
+    SettingsUpdate wishes = {};
     CommandKey key = {};  // idempotency key, so that a retry does not get already_exists
   };
   struct List {
@@ -108,8 +108,8 @@ class Keyspaces {
   // not the Redis databases 1 to 15.
   void list(const std::string& after, uint32_t limit, Done<List> done, ReadMode mode = {});
 
-  void create(const Creation& creation, Done<Keyspace> done);
-  void change(const std::string& name, const Wishes& wishes, Done<Keyspace> done);
+  void create(const CreateRequest& creation, Done<Keyspace> done);
+  void change(const std::string& name, const SettingsUpdate& wishes, Done<Keyspace> done);
   void drop(const std::string& name, Done<Keyspace> done);
 
  private:
@@ -125,7 +125,7 @@ class Keyspaces {
   void write_down(const Keyspace& keyspace, const KeyspaceSettings& settings, Done<Keyspace> done);
   void tell_groups(const Keyspace& keyspace, const Command& command,
                    UniqueFunction<void(const Status&)> done);
-  void create_object(const Creation& creation, const Shared& done);
+  void create_object(const CreateRequest& creation, const Shared& done);
 
   Api& api_;
   Proposer& proposer_;

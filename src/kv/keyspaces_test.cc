@@ -12,7 +12,7 @@
 namespace quorate::kv {
 namespace {
 
-using Stage = KeyspaceSettings::Stage;
+using LifecycleStage = KeyspaceSettings::LifecycleStage;
 
 TEST(keyspace_settings, a_later_version_is_refused) {
   std::string bytes = encode(KeyspaceSettings());
@@ -31,7 +31,8 @@ class KeyspacesTest : public ::testing::TestWithParam<bool> {
       last = keyspace;
     };
   }
-  Status create(const std::string& name, uint32_t partitions = 1, Keyspaces::Wishes wishes = {}) {
+  Status create(const std::string& name, uint32_t partitions = 1,
+                Keyspaces::SettingsUpdate wishes = {}) {
     keyspaces.create({.name = name, .partitions = partitions, .wishes = wishes}, note());
     return said;
   }
@@ -46,7 +47,7 @@ class KeyspacesTest : public ::testing::TestWithParam<bool> {
   Status put(KeyspaceId keyspace, const std::string& key, const std::string& value = "v") {
     Status put;
     api.write(Put{.keyspace = keyspace, .key = key, .value = value}, {},
-              [&](const Result<Written>& written, const Origin& origin) {
+              [&](const Result<PutResult>& written, const AnswerOrigin& origin) {
                 put = written.status();
                 groups.insert(origin.group);
               });
@@ -74,7 +75,7 @@ class KeyspacesTest : public ::testing::TestWithParam<bool> {
 
 TEST_P(KeyspacesTest, each_partition_of_a_keyspace_is_in_a_different_group) {
   ASSERT_TRUE(create("one").ok()) << said.to_string();
-  EXPECT_EQ(last.settings.stage, Stage::kReady);
+  EXPECT_EQ(last.settings.stage, LifecycleStage::kReady);
   ASSERT_TRUE(create("four", 4).ok());
   for (const auto& [name, expected] : {std::pair("one", 1u), std::pair("four", 4u)}) {
     const KeyspaceId id = resolve(name);
@@ -94,8 +95,10 @@ TEST_P(KeyspacesTest, keyspaces_hold_different_keys) {
   ASSERT_TRUE(put(resolve("a"), "k", "1").ok());
   ASSERT_TRUE(put(resolve("b"), "k", "2").ok());
   api.get({.keyspace = resolve("a"), .key = "k"}, {},
-          [](const Result<Found>& found, const Origin&) { EXPECT_EQ(found->item.value, "1"); });
-  api.get({.key = "k"}, {}, [](const Result<Found>& found, const Origin&) {
+          [](const Result<GetResult>& found, const AnswerOrigin&) {
+            EXPECT_EQ(found->item.value, "1");
+          });
+  api.get({.key = "k"}, {}, [](const Result<GetResult>& found, const AnswerOrigin&) {
     EXPECT_EQ(found.status().code(), Code::kNotFound);
   });
 }

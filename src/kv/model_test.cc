@@ -58,14 +58,14 @@ class Story {
     }
     return text;
   }
-  Lifetime lifetime() {
+  Expiration lifetime() {
     switch (prng_.below(4)) {
-      case 0: return Lifetime::lasting(Duration::millis(prng_.between(1, 5'000)));
-      case 1: return Lifetime::keep();
+      case 0: return Expiration::lasting(Duration::millis(prng_.between(1, 5'000)));
+      case 1: return Expiration::keep();
       default: return {};
     }
   }
-  const Run& run_of(const Request& request) { return operations_.emplace(request).run(); }
+  const RedisBatch& run_of(const Request& request) { return operations_.emplace(request).run(); }
   Command command() {
     texts_.clear();
     const KeyspaceId space(static_cast<uint32_t>(prng_.below(3)));
@@ -79,7 +79,8 @@ class Story {
     switch (prng_.below(12)) {
       case 0: return run_of(Delete{space, key(), {}, prng_.bernoulli(1, 2)});
       case 1:
-        return run_of(Touch{space, key(), lifetime(), static_cast<Touch::When>(prng_.below(5))});
+        return run_of(
+            Touch{space, key(), lifetime(), static_cast<Touch::TtlCondition>(prng_.below(5))});
       case 2: return run_of(Increment{space, key(), prng_.between(-9, 9), lifetime()});
       case 3: return run_of(Append{space, key(), value()});
       case 4: return run_of(SetRange{space, key(), prng_.below(100), value()});
@@ -138,12 +139,14 @@ class Story {
   uint64_t revision_ = 0;
   Stamp now_ = kBegin;
   std::deque<std::string> texts_;
-  std::optional<Operations> operations_;
+  std::optional<RedisTranslator> operations_;
 };
 
-std::unique_ptr<Hosted> make() { return host<State>(State::Options{.history_bytes_max = 10'000}); }
+std::unique_ptr<AnyMachine> make() {
+  return host<State>(State::Options{.history_bytes_max = 10'000});
+}
 
-std::string image_of(Hosted& machine) {
+std::string image_of(AnyMachine& machine) {
   std::string image;
   const std::unique_ptr<SnapshotSource> source = machine.freeze();
   while (source->next(4'096, image)) {
@@ -151,7 +154,7 @@ std::string image_of(Hosted& machine) {
   return image;
 }
 
-Status restore(Hosted& machine, std::string_view image) {
+Status restore(AnyMachine& machine, std::string_view image) {
   machine.restore_begin();
   RETURN_IF_ERROR(machine.restore_piece(image));
   return machine.restore_end();
@@ -161,8 +164,8 @@ TEST(kv_model, replicas_agree_even_through_snapshots_taken_during_writes) {
   for (uint64_t seed = 1; seed <= 40; ++seed) {
     Story story(seed);
     Prng prng(testing::seed(seed));
-    std::unique_ptr<Hosted> leader = make();
-    std::unique_ptr<Hosted> follower = make();
+    std::unique_ptr<AnyMachine> leader = make();
+    std::unique_ptr<AnyMachine> follower = make();
     std::unique_ptr<SnapshotSource> source;
     std::string image;
     uint64_t digest_then = 0;
@@ -181,13 +184,13 @@ TEST(kv_model, replicas_agree_even_through_snapshots_taken_during_writes) {
       }
       if (source != nullptr && !source->next(1 + prng.below(300), image)) {
         source.reset();
-        std::unique_ptr<Hosted> restored = make();
+        std::unique_ptr<AnyMachine> restored = make();
         ASSERT_TRUE(restore(*restored, image).ok()) << "seed " << seed;
         ASSERT_EQ(restored->digest(), digest_then) << "seed " << seed << " index " << index;
         restored->check_invariants();
       }
       if (source == nullptr && prng.bernoulli(1, 200)) {
-        std::unique_ptr<Hosted> fresh = make();
+        std::unique_ptr<AnyMachine> fresh = make();
         ASSERT_TRUE(restore(*fresh, image_of(*follower)).ok());
         follower = std::move(fresh);
       }
@@ -202,13 +205,13 @@ TEST(kv_model, replicas_agree_even_through_snapshots_taken_during_writes) {
 
 TEST(kv_model, a_damaged_snapshot_is_refused_and_leaves_an_empty_state) {
   Story story(7);
-  std::unique_ptr<Hosted> machine = make();
+  std::unique_ptr<AnyMachine> machine = make();
   for (uint64_t index = 1; index <= 100; ++index) {
     std::string answer;
     machine->apply(story.next(), {story.now(), Index(index)}, &answer);
   }
   const std::string image = image_of(*machine);
-  std::unique_ptr<Hosted> other = make();
+  std::unique_ptr<AnyMachine> other = make();
   for (size_t cut = 0; cut < image.size(); cut += 3) {
     EXPECT_FALSE(restore(*other, std::string_view(image).substr(0, cut)).ok());
     EXPECT_EQ(other->digest(), 0u);
@@ -262,8 +265,8 @@ TEST(kv_model, a_watcher_that_follows_the_changes_ends_with_the_same_keys) {
     // Expired keys that have not been removed yet are still in the mirror, so query at a time in
     // the past.
     const Answer page = state.query(Query(Scan{}), kBegin);
-    EXPECT_EQ(std::get<Page>(page).items.size(), mirror.size());
-    for (const Item& item : std::get<Page>(page).items) {
+    EXPECT_EQ(std::get<ScanPage>(page).items.size(), mirror.size());
+    for (const Item& item : std::get<ScanPage>(page).items) {
       EXPECT_EQ(mirror.at(std::string(item.key)), item.value);
     }
   }
@@ -285,7 +288,8 @@ TEST(kv_model, a_rate_limit_grants_exactly_the_available_tokens) {
     bool was_refused = true;
     for (int step = 0; step < 5'000; ++step) {
       now = now + Duration::micros(prng.between(0, ask.period.micros() / 4));
-      const Rated rated = std::get<Rated>(state.apply(Command(ask), {now, Index(1)}));
+      const RateLimitResult rated =
+          std::get<RateLimitResult>(state.apply(Command(ask), {now, Index(1)}));
       granted += rated.allowed ? 1 : 0;
       was_refused = was_refused && (rated.allowed || rated.retry_after > Duration());
       const auto elapsed = static_cast<uint64_t>((now - kBegin).micros());
@@ -293,7 +297,8 @@ TEST(kv_model, a_rate_limit_grants_exactly_the_available_tokens) {
       if (!rated.allowed) {
         const Stamp then = now + rated.retry_after;
         now = then;
-        const Rated again = std::get<Rated>(state.apply(Command(ask), {then, Index(1)}));
+        const RateLimitResult again =
+            std::get<RateLimitResult>(state.apply(Command(ask), {then, Index(1)}));
         ASSERT_TRUE(again.allowed) << "what retry_after promised, seed " << seed;
         ++granted;
       }
@@ -323,7 +328,7 @@ TEST(kv_model, an_index_lookup_matches_a_full_scan) {
       const std::string end = prefix_end(three);
       std::vector<std::string> expected;
       const Answer page = state.query(Query(Scan{}), story.now());
-      for (const Item& item : std::get<Page>(page).items) {
+      for (const Item& item : std::get<ScanPage>(page).items) {
         if (find_field(item.value, "a").text == "3") {
           expected.emplace_back(item.key);
         }
@@ -331,7 +336,7 @@ TEST(kv_model, an_index_lookup_matches_a_full_scan) {
       const Answer hits =
           state.query(Query(Find{.index = "numbers", .begin = three, .end = end}), story.now());
       std::vector<std::string> keys;
-      for (const Hit& hit : std::get<Hits>(hits).hits) {
+      for (const IndexHit& hit : std::get<FindResult>(hits).hits) {
         keys.emplace_back(hit.key());
       }
       ASSERT_EQ(keys, expected) << "seed " << seed << " index " << index;

@@ -25,14 +25,14 @@ class CommandBuilder {
   CommandBuilder& number(std::integral auto number) {
     return word(digits_.emplace_back(std::to_string(number)));
   }
-  CommandBuilder& lifetime(const Lifetime& lifetime) {
+  CommandBuilder& lifetime(const Expiration& lifetime) {
     // Redis commands take times in milliseconds. Round up, so that the key does not expire early.
     const int64_t millis = std::max<int64_t>((lifetime.micros() + 999) / 1'000, 1);
     switch (lifetime.kind()) {
-      case Lifetime::Kind::kForever: break;
-      case Lifetime::Kind::kKeep: return word("keepttl");
-      case Lifetime::Kind::kFor: return word("px").number(millis);
-      case Lifetime::Kind::kUntil: return word("pxat").number(millis);
+      case Expiration::Kind::kForever: break;
+      case Expiration::Kind::kKeep: return word("keepttl");
+      case Expiration::Kind::kFor: return word("px").number(millis);
+      case Expiration::Kind::kUntil: return word("pxat").number(millis);
     }
     return *this;
   }
@@ -74,7 +74,7 @@ void append_row(const Delete& op, std::string& out) {
 }
 
 void append_row(const Touch& op, std::string& out) {
-  // The condition argument of the internal Redis command _KV.TOUCH, indexed by Touch::When.
+  // The condition argument of the internal Redis command _KV.TOUCH, indexed by Touch::TtlCondition.
   constexpr std::string_view kWhen[] = {"always", "nx", "xx", "gt", "lt"};
   CommandBuilder{"_kv.touch", op.key, kWhen[static_cast<size_t>(op.when)]}
       .lifetime(op.lifetime)
@@ -119,11 +119,11 @@ class MapReader {
   Item nested_item() { return next_value().kind == '*' ? item() : Item(); }
 
  private:
-  redis::Part next_part() {
-    redis::Part part;
-    return redis::take_part(rest_, part) ? part : redis::Part();
+  redis::ReplyElement next_part() {
+    redis::ReplyElement part;
+    return redis::take_part(rest_, part) ? part : redis::ReplyElement();
   }
-  redis::Part next_value() {
+  redis::ReplyElement next_value() {
     (void)next_part();  // the name
     return next_part();
   }
@@ -133,9 +133,9 @@ class MapReader {
 
 }  // namespace
 
-// ---- from a request to a Run --------------------------------------------------------------------
+// ---- from a request to a RedisBatch -------------------------------------------------------------
 
-Operations::Operations(const Request& request) {
+RedisTranslator::RedisTranslator(const Request& request) {
   std::visit(
       [this](const auto& verb) {
         run_.keyspace = parent_keyspace(verb.keyspace);
@@ -145,17 +145,17 @@ Operations::Operations(const Request& request) {
       request);
   // A request on several keys becomes several Redis commands, so it needs a transaction. A request
   // on one key is already atomic, and a transaction would add a confusing "rollback" to its errors.
-  if (decoder_.shape_ != Decoder::Shape::kOneKey) {
-    run_.kind = Run::Kind::kAtomic;
+  if (decoder_.shape_ != Decoder::RequestShape::kOneKey) {
+    run_.kind = RedisBatch::Kind::kAtomic;
   }
   run_.commands = then_;
   run_.otherwise = otherwise_;
 }
 
-void Operations::add(const Txn::Op& op) { decoder_.then_.push_back(append(op, then_)); }
+void RedisTranslator::add(const Txn::Op& op) { decoder_.then_.push_back(append(op, then_)); }
 
-void Operations::add(const Txn& txn) {
-  decoder_.shape_ = Decoder::Shape::kTxn;
+void RedisTranslator::add(const Txn& txn) {
+  decoder_.shape_ = Decoder::RequestShape::kTxn;
   run_.compares = txn.compares;
   for (const Txn::Op& op : txn.then) {
     add(op);
@@ -167,31 +167,31 @@ void Operations::add(const Txn& txn) {
 
 // Generates one Redis command per key, not a single command for all keys. The state machine limits
 // how much work a request may do, and can check that limit only between commands.
-void Operations::add(const DeleteMany& request) {
-  decoder_.shape_ = Decoder::Shape::kDeleteMany;
+void RedisTranslator::add(const DeleteMany& request) {
+  decoder_.shape_ = Decoder::RequestShape::kDeleteMany;
   for (const std::string_view key : request.keys) {
     redis::append_command(std::array<std::string_view, 2>{"del", key}, then_);
   }
 }
 
-void Operations::add(const TouchMany& request) {
-  decoder_.shape_ = Decoder::Shape::kTouchMany;
+void RedisTranslator::add(const TouchMany& request) {
+  decoder_.shape_ = Decoder::RequestShape::kTouchMany;
   for (const std::string_view key : request.keys) {
     append_row(Touch{.key = key, .lifetime = request.lifetime}, then_);
   }
 }
 
-Operations::Decoder::Kind Operations::append(const Txn::Op& op, std::string& commands) {
+RedisTranslator::Decoder::Kind RedisTranslator::append(const Txn::Op& op, std::string& commands) {
   const auto append_one = [&commands]<class V>(const V& verb) {
     append_row(verb, commands);
     using T = typename V::Answer;
-    if constexpr (std::is_same_v<T, Found>) {
+    if constexpr (std::is_same_v<T, GetResult>) {
       return Decoder::Kind::kFound;
-    } else if constexpr (std::is_same_v<T, Written>) {
+    } else if constexpr (std::is_same_v<T, PutResult>) {
       return Decoder::Kind::kWritten;
-    } else if constexpr (std::is_same_v<T, Removed>) {
+    } else if constexpr (std::is_same_v<T, DeleteResult>) {
       return Decoder::Kind::kRemoved;
-    } else if constexpr (std::is_same_v<T, Touched>) {
+    } else if constexpr (std::is_same_v<T, TouchResult>) {
       return Decoder::Kind::kTouched;
     } else {
       return Decoder::Kind::kCounted;
@@ -202,22 +202,23 @@ Operations::Decoder::Kind Operations::append(const Txn::Op& op, std::string& com
 
 // ---- from replies to an answer ------------------------------------------------------------------
 
-RequestAnswer Operations::Decoder::decode(const Ran& ran) const {
+RequestAnswer RedisTranslator::Decoder::decode(const BatchResult& ran) const {
   std::vector<std::string_view> replies;
   std::string_view rest = ran.replies;
   for (const uint64_t size : ran.sizes) {
     replies.push_back(rest.substr(0, size));
     rest.remove_prefix(replies.back().size());
   }
-  if (shape_ == Shape::kDeleteMany) {
-    return Removed{.count = static_cast<uint64_t>(std::ranges::count(replies, ":1\r\n")),
-                   .revision = ran.revision};
+  if (shape_ == RequestShape::kDeleteMany) {
+    return DeleteResult{.count = static_cast<uint64_t>(std::ranges::count(replies, ":1\r\n")),
+                        .revision = ran.revision};
   }
-  if (shape_ == Shape::kTouchMany) {
-    Touched sum;
+  if (shape_ == RequestShape::kTouchMany) {
+    TouchResult sum;
     for (const std::string_view reply : replies) {
       const OpAnswer answer = decode_reply(Kind::kTouched, reply);
-      if (const auto* const touched = std::get_if<Touched>(&answer)) {  // else the key is missing
+      if (const auto* const touched =
+              std::get_if<TouchResult>(&answer)) {  // else the key is missing
         sum = {sum.count + touched->count, touched->expires};
       }
     }
@@ -227,11 +228,11 @@ RequestAnswer Operations::Decoder::decode(const Ran& ran) const {
   if (replies.size() != kinds.size()) {
     return Status(Code::kCorrupted, "the number of replies differs from the number of commands");
   }
-  TxnDone done{.held = ran.held, .revision = ran.revision};
+  TxnResult done{.held = ran.held, .revision = ran.revision};
   for (size_t at = 0; at < kinds.size(); ++at) {
     done.answers.push_back(decode_reply(kinds[at], replies[at]));
   }
-  if (shape_ == Shape::kTxn) {
+  if (shape_ == RequestShape::kTxn) {
     return done;
   }
   return std::visit([](const auto& answer) { return RequestAnswer(answer); }, done.answers.front());
@@ -239,24 +240,24 @@ RequestAnswer Operations::Decoder::decode(const Ran& ran) const {
 
 // Each call on `map` consumes the next value of the reply. Several calls in one braced list are
 // safe, because C++ evaluates them from left to right.
-OpAnswer Operations::Decoder::decode_reply(Kind kind, std::string_view reply) {
+OpAnswer RedisTranslator::Decoder::decode_reply(Kind kind, std::string_view reply) {
   if (reply.starts_with('-')) {
     return redis::parse_error(reply.substr(1, reply.find('\r') - 1));
   }
   MapReader map(reply);
   switch (kind) {
-    case Kind::kFound: return Found{map.item()};
+    case Kind::kFound: return GetResult{map.item()};
     case Kind::kWritten: {
       const uint64_t version = map.count();
-      return Written{map.revision(), version, map.count(), map.nested_item()};
+      return PutResult{map.revision(), version, map.count(), map.nested_item()};
     }
-    case Kind::kRemoved: return Removed{map.count(), map.revision(), false, map.nested_item()};
-    case Kind::kTouched: return Touched{map.count(), map.stamp()};
+    case Kind::kRemoved: return DeleteResult{map.count(), map.revision(), false, map.nested_item()};
+    case Kind::kTouched: return TouchResult{map.count(), map.stamp()};
     case Kind::kCounted: break;
   }
   const int64_t value = map.integer();
   const uint64_t version = map.count();
-  return Counted{value, map.revision(), version};
+  return IncrementResult{value, map.revision(), version};
 }
 
 }  // namespace quorate::kv

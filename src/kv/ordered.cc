@@ -23,7 +23,7 @@ constexpr unsigned kKindMask = 0xf0;
 constexpr int64_t kExponentMax = 30'000;
 constexpr int64_t kExponentBias = 32'768;
 
-struct Number {
+struct ParsedNumber {
   bool is_negative = false;
   std::string digits;    // neither the first nor the last is 0; empty: zero
   int64_t exponent = 0;  // 0.DDD * 10^exponent
@@ -31,7 +31,7 @@ struct Number {
 
 // Splits `text` into sign, digits and exponent. Returns false if the exponent is out of range.
 // REQUIRES: `text` is a JSON number.
-bool take_apart(std::string_view text, Number& number) {
+bool take_apart(std::string_view text, ParsedNumber& number) {
   number.is_negative = text.front() == '-';
   text.remove_prefix(number.is_negative ? 1 : 0);
   const size_t mark = text.find_first_of("eE");
@@ -63,7 +63,7 @@ bool take_apart(std::string_view text, Number& number) {
 }
 
 bool append_number(std::string_view text, std::string& out) {
-  Number number;
+  ParsedNumber number;
   if (!take_apart(text, number)) {
     return false;
   }

@@ -16,7 +16,7 @@
 
 namespace quorate::kv {
 
-using KeyspaceId = Strong<struct KeyspaceTag, uint32_t>;
+using KeyspaceId = StrongInteger<struct KeyspaceTag, uint32_t>;
 
 inline constexpr Rule kNotForClients = {.internal = true};
 inline constexpr Rule kExpiry = {.left = "ttl"};
@@ -152,16 +152,16 @@ struct Usage {  // the answer to stats
   bool operator==(const Usage&) const = default;
 };
 
-struct Expired {
+struct ExpireResult {
   uint64_t count = 0;
   static void fields(auto& self, auto& io) { io("count", self.count); }
-  bool operator==(const Expired&) const = default;
+  bool operator==(const ExpireResult&) const = default;
 };
 
-struct Settled {       // the answer to administrative and background commands
+struct AdminResult {   // the answer to administrative and background commands
   uint64_t steps = 0;  // steps performed; 0 if nothing changed
   static void fields(auto& self, auto& io) { io("steps", self.steps); }
-  bool operator==(const Settled&) const = default;
+  bool operator==(const AdminResult&) const = default;
 };
 
 enum class IndexStage : uint8_t {
@@ -199,7 +199,7 @@ struct IndexList {  // the answer to indexes
 
 // A key that was found through an index. `place` is its sort key in that index: the encoded value
 // of the indexed field, followed by the key.
-struct Hit {
+struct IndexHit {
   std::string_view place = {};
   Item item = {};  // without its key
   [[nodiscard]] std::string_view key() const { return place.substr(ordered_size(place)); }
@@ -207,11 +207,11 @@ struct Hit {
     io("place", self.place);
     io("item", self.item);
   }
-  bool operator==(const Hit&) const = default;
+  bool operator==(const IndexHit&) const = default;
 };
 
-struct Hits {  // the answer to find
-  std::vector<Hit> hits = {};
+struct FindResult {
+  std::vector<IndexHit> hits = {};
   std::string_view resume = {};  // the `place` to continue after; empty on the last page
   Revision revision = {};
   static void fields(auto& self, auto& io) {
@@ -219,10 +219,10 @@ struct Hits {  // the answer to find
     io("resume", self.resume);
     io("revision", self.revision);
   }
-  bool operator==(const Hits&) const = default;
+  bool operator==(const FindResult&) const = default;
 };
 
-struct Trailed {  // the answer to trail: one page of a group's changes
+struct ChangeFeedPage {  // the answer to trail: one page of a group's changes
   struct Entry {
     KeyspaceId keyspace = {};
     Change change = {};  // without the previous value
@@ -240,7 +240,7 @@ struct Trailed {  // the answer to trail: one page of a group's changes
     io("through", self.through);
     io("revision", self.revision);
   }
-  bool operator==(const Trailed&) const = default;
+  bool operator==(const ChangeFeedPage&) const = default;
 };
 
 }  // namespace quorate::kv

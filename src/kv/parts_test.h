@@ -43,11 +43,11 @@ class KvParts : public ::testing::Test {
   ApplyContext context{second(100), {}};
   Table table;
   ChangeLog log;
-  Rows rows{table, log};
-  Spaces spaces{table, rows.eviction()};
+  RedisRows rows{table, log};
+  KeyspaceTable spaces{table, rows.eviction()};
   SecondaryIndexes indexes{table};
   Keys keys{table, log, rows, spaces, indexes};
-  Undo undo{table, log, keys};
+  UndoLog undo{table, log, keys};
 };
 
 }  // namespace quorate::kv

@@ -88,7 +88,7 @@ struct Range {
 // Reads one key. Fails with Reason::kWrongType if the value is requested but the key is a
 // collection, such as a list.
 struct Get {
-  using Answer = Found;
+  using Answer = GetResult;
   static constexpr Verb kVerb = {"get", "Get a key.", rights::kRead};
   KeyspaceId keyspace = {};
   std::string_view key = {};
@@ -102,7 +102,7 @@ struct Get {
 };
 
 struct GetMany {
-  using Answer = Items;
+  using Answer = GetManyResult;
   using Response = ItemsResponse;
   static constexpr Verb kVerb = {
       .name = "get_many",
@@ -127,7 +127,7 @@ struct GetMany {
 };
 
 struct Scan {
-  using Answer = Page;
+  using Answer = ScanPage;
   using Response = PageResponse;
   static constexpr Verb kVerb = {
       .name = "scan",
@@ -201,8 +201,8 @@ struct Stats {
 // Reads a group's key changes (without values) and Pub/Sub messages after the revision `after`. The
 // result is in revision order and covers all keyspaces. A node that has no replica of the group
 // uses this query for Pub/Sub, blocking commands and CLIENT TRACKING.
-struct Trail {
-  using Answer = Trailed;
+struct ReadChangeFeed {
+  using Answer = ChangeFeedPage;
   Revision after = {};
   uint64_t limit = 0;      // changes; 0 means the maximum
   uint64_t bytes_max = 0;  // the maximum size of the page; 0 means the maximum
@@ -214,14 +214,14 @@ struct Trail {
     io("bytes_max", self.bytes_max);
     io("only_messages", self.only_messages);
   }
-  bool operator==(const Trail&) const = default;
+  bool operator==(const ReadChangeFeed&) const = default;
 };
 
 // Looks keys up in an index. The position of a key in an index is its indexed value, encoded as in
 // kv/ordered.h, followed by the key. The query returns the keys with begin <= position < end, in
 // that order. bounds_of() computes the bounds from the values that a client gives.
 struct Find {
-  using Answer = Hits;
+  using Answer = FindResult;
   using Response = PageResponse;
   static constexpr Verb kVerb = {
       .name = "find",

@@ -14,7 +14,8 @@
 //            bit 1     the value is compressed (kv/packed.h), and its uncompressed size is present
 //            bits 2-4  the redis::Type
 //            bit 5     the expiry stamp of the hash's fields is present
-//   For a collection such as a list, the value is its header (redis::Head in redis/store.h).
+//   For a collection such as a list, the value is its header (redis::CollectionHeader in
+//   redis/store.h).
 //
 // kBucket (1): the token bucket of a rate limit.
 //   record = expiry stamp, stamp of the last refill, millionths of tokens varint, rounding
@@ -211,7 +212,7 @@ struct KeyRecord {
   // The metadata. `item.key` is not set, and `item.value` is only set for an uncompressed string.
   Item item = {};
   // The value exactly as stored: a plain or compressed string, or the header of a collection
-  // (redis::Head).
+  // (redis::CollectionHeader).
   std::string_view stored = {};
   bool is_packed = false;
   Stamp fields_expire = Stamp::never();  // see redis::Key
@@ -253,7 +254,7 @@ struct KeyRecord {
   if (!item.is_collection()) {
     return is_valid && (!record.is_packed || record.stored.size() < value_bytes);
   }
-  redis::Head head;
+  redis::CollectionHeader head;
   const bool is_head = redis::parse_head(record.stored, head) && head.bytes <= kNominalBytesMax * 2;
   item.value = {};
   item.count = head.count;
@@ -296,18 +297,18 @@ struct KeyRecord {
   return item;
 }
 
-// Parses the header (redis::Head) that is stored under a collection's key, and returns the id and
-// size of the collection without the type-specific fields. For a string, it returns an empty header
-// with id 0.
-[[nodiscard]] inline redis::Head head_of(const KeyRecord& record) {
-  redis::Head head;
+// Parses the header (redis::CollectionHeader) that is stored under a collection's key, and returns
+// the id and size of the collection without the type-specific fields. For a string, it returns an
+// empty header with id 0.
+[[nodiscard]] inline redis::CollectionHeader head_of(const KeyRecord& record) {
+  redis::CollectionHeader head;
   const bool is_valid = !record.item.is_collection() || redis::parse_head(record.stored, head);
   ASSERT(is_valid);
   head.fields = {};
   return head;
 }
 
-struct Bucket {
+struct TokenBucket {
   Stamp end;  // the bucket is full by then, so its record can expire
   Stamp filled_at;
   uint64_t micro_tokens = 0;
@@ -316,7 +317,7 @@ struct Bucket {
   uint64_t remainder = 0;
 };
 
-[[nodiscard]] inline std::string encode_bucket(const Bucket& bucket) {
+[[nodiscard]] inline std::string encode_bucket(const TokenBucket& bucket) {
   std::string bytes;
   Writer writer(bytes);
   writer.stamp(bucket.end);
@@ -326,7 +327,7 @@ struct Bucket {
   return bytes;
 }
 
-[[nodiscard]] inline bool parse_bucket(std::string_view record, Bucket& bucket) {
+[[nodiscard]] inline bool parse_bucket(std::string_view record, TokenBucket& bucket) {
   Reader reader(record);
   bucket.end = reader.stamp();
   bucket.filled_at = reader.stamp();
@@ -336,8 +337,8 @@ struct Bucket {
 }
 
 // REQUIRES: `record` was made by encode_bucket().
-[[nodiscard]] inline Bucket bucket_of(std::string_view record) {
-  Bucket bucket;
+[[nodiscard]] inline TokenBucket bucket_of(std::string_view record) {
+  TokenBucket bucket;
   const bool is_bucket = parse_bucket(record, bucket);
   ASSERT(is_bucket);
   return bucket;
@@ -345,9 +346,9 @@ struct Bucket {
 
 // The stored settings of a keyspace, and whether it was dropped. A keyspace without such a record
 // has not been dropped, and has no quota.
-struct SpaceRecord {
-  enum class Fate : uint8_t { kLives = 0, kIsRemoved = 1, kRemoved = 2 };
-  Fate fate = Fate::kLives;
+struct KeyspaceRecord {
+  enum class DropState : uint8_t { kLives = 0, kIsRemoved = 1, kRemoved = 2 };
+  DropState fate = DropState::kLives;
   uint64_t revision = 0;
   uint64_t keys_max = 0;
   uint64_t bytes_max = 0;
@@ -359,7 +360,7 @@ inline constexpr std::string_view kSpaceName = "quota";
 inline constexpr char kMark = 0;
 inline constexpr uint8_t kSaysCompression = 4;
 
-[[nodiscard]] inline std::string encode_space(const SpaceRecord& space) {
+[[nodiscard]] inline std::string encode_space(const KeyspaceRecord& space) {
   std::string bytes;
   Writer writer(bytes);
   const bool says_compression = space.compress_revision > 0;
@@ -379,11 +380,11 @@ inline constexpr uint8_t kSaysCompression = 4;
   return parts.kind == RecordKind::kSpace && parts.name.front() == kMark;
 }
 
-[[nodiscard]] inline bool parse_space(std::string_view record, SpaceRecord& space) {
+[[nodiscard]] inline bool parse_space(std::string_view record, KeyspaceRecord& space) {
   Reader reader(record);
   const uint8_t flags = reader.u8();
   const uint8_t fate = flags & static_cast<uint8_t>(~kSaysCompression);
-  space.fate = static_cast<SpaceRecord::Fate>(fate);
+  space.fate = static_cast<KeyspaceRecord::DropState>(fate);
   space.revision = reader.varint();
   space.keys_max = reader.varint();
   space.bytes_max = reader.varint();
@@ -391,7 +392,7 @@ inline constexpr uint8_t kSaysCompression = 4;
     space.compress_revision = reader.varint();
     space.compress_above = reader.varint();
   }
-  return reader.done() && fate <= static_cast<uint8_t>(SpaceRecord::Fate::kRemoved);
+  return reader.done() && fate <= static_cast<uint8_t>(KeyspaceRecord::DropState::kRemoved);
 }
 
 // The definition of a secondary index. While the index is built, `cursor` is the last key that was
@@ -448,14 +449,14 @@ inline constexpr char kEntry = 1;
   return key;
 }
 
-struct EntryName {
+struct IndexEntryKey {
   uint16_t number = 0;
   std::string_view place = {};  // encoded value, then key
 };
 
 // Parses an entry of a secondary index. `name` is the table key of a kIndex record, without its
 // prefix. Returns false if the record is not an entry, for example if it is an index definition.
-[[nodiscard]] inline bool parse_entry(std::string_view name, EntryName& entry) {
+[[nodiscard]] inline bool parse_entry(std::string_view name, IndexEntryKey& entry) {
   constexpr size_t kBegin = 1 + sizeof(uint16_t);
   if (name.size() <= kBegin || name.front() != kEntry) {
     return false;

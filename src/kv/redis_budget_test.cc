@@ -13,9 +13,9 @@ namespace {
 
 class KvBudget : public ::testing::Test {
  protected:
-  static constexpr redis::Budget kSteps{.steps = 50'000};
-  static constexpr redis::Budget kMemory{.memory_bytes = 256 * 1024};
-  static constexpr auto kAtomic = kv::Run::Kind::kAtomic;
+  static constexpr redis::WorkBudget kSteps{.steps = 50'000};
+  static constexpr redis::WorkBudget kMemory{.memory_bytes = 256 * 1024};
+  static constexpr auto kAtomic = kv::RedisBatch::Kind::kAtomic;
 
   class CountingYielder final : public Yielder {
    public:
@@ -25,7 +25,7 @@ class KvBudget : public ::testing::Test {
 
   // The replicas differ in everything that must not affect the state: the hash seed, yielding, and
   // whether they produce answers.
-  void start(redis::Budget budget) {
+  void start(redis::WorkBudget budget) {
     leader.emplace(State::Options{.make_interpreter = redis::make_lua, .budget = budget});
     follower.emplace(State::Options{.budget = budget});
   }
@@ -46,7 +46,7 @@ class KvBudget : public ::testing::Test {
   }
 
   // Spaces separate arguments, and semicolons separate commands. Returns the replies or the error.
-  std::string run(std::string_view text, kv::Run run = {}) {
+  std::string run(std::string_view text, kv::RedisBatch run = {}) {
     std::string commands;
     std::vector<std::string_view> words;
     for (size_t begin = 0, end = 0; begin < text.size(); begin = end + 1) {
@@ -77,10 +77,11 @@ class KvBudget : public ::testing::Test {
     if (const auto* const status = std::get_if<Status>(&answer)) {
       return "-" + std::string(row_of(status->code()).resp) + " " + status->message();
     }
-    return std::string(std::get<Ran>(answer).replies);
+    return std::string(std::get<BatchResult>(answer).replies);
   }
 
-  void expect_refusal(std::string_view resource, const std::string& text, const kv::Run& as = {}) {
+  void expect_refusal(std::string_view resource, const std::string& text,
+                      const kv::RedisBatch& as = {}) {
     SCOPED_TRACE(text.substr(0, 60));
     const uint64_t digest = leader->digest();
     const std::string reply = run(text, as);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// RedisPart and RedisStore. This file runs Redis commands, and implements the store that they work
-// on. Most writes run on every replica. Scripts run "speculatively": only the leader runs them,
-// then undoes their writes and proposes those writes to Raft. The file also does the leader's
+// RedisExecutor and RedisStore. This file runs Redis commands, and implements the store that they
+// work on. Most writes run on every replica. Scripts run "speculatively": only the leader runs
+// them, then undoes their writes and proposes those writes to Raft. The file also does the leader's
 // background work: freeing the elements of deleted collections, undoing blocking pops that were not
 // acknowledged, removing the subscriptions of dead nodes, and evicting keys.
 #include "kv/redis_part.h"
@@ -22,8 +22,8 @@
 namespace quorate::kv {
 namespace {
 
-// A batch of pipelined commands (a Run) stops early once its replies exceed this size. The client's
-// node then sends the remaining commands in a new batch.
+// A batch of pipelined commands (a RedisBatch) stops early once its replies exceed this size. The
+// client's node then sends the remaining commands in a new batch.
 constexpr size_t kPipelineReplyBytes = 1024 * 1024;
 // A speculative command, such as a script, runs only on the leader. The leader records the writes
 // and replies, and proposes them as a single command. This limit on their total size keeps that
@@ -39,7 +39,7 @@ constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
 // entry has used 1/16 of that limit, its remaining batches are rejected as overloaded.
 constexpr uint64_t kPipelineStepsDivisor = 64;
 constexpr uint64_t kEntryStepsDivisor = 16;
-// The cost of one change to the table, in steps of redis::Budget. It includes the cost of a
+// The cost of one change to the table, in steps of redis::WorkBudget. It includes the cost of a
 // possible rollback. In a large table, the change and the rollback each cause several CPU cache
 // misses.
 constexpr uint64_t kStepsPerChange = 14;
@@ -54,7 +54,7 @@ void reuse(std::string& buffer) {
   }
 }
 
-// Returns false for the commands that change keyspace settings or index definitions, which Undo
+// Returns false for the commands that change keyspace settings or index definitions, which UndoLog
 // cannot roll back. The leader runs a batch with scripts ahead of the log and then rolls it back,
 // so it must skip these commands. A script that follows one of them is therefore run on a different
 // state than the replicas will have. replay() detects this by comparing digests, and the script is
@@ -68,7 +68,7 @@ bool can_be_undone(const Command& command) {
          !std::holds_alternative<DropIndex>(command);
 }
 
-Answer answer_of(Result<Ran> ran) {
+Answer answer_of(Result<BatchResult> ran) {
   if (!ran.ok()) {
     return ran.status();
   }
@@ -95,10 +95,10 @@ class SpeculationYielder final : public Yielder {
 // since. EXEC must fail in that case. The table has no trace of such a key, so this searches the
 // replica's history of recent changes. If the history does not reach back far enough, it returns
 // true, and the client retries its transaction.
-bool may_have_come_and_gone(const Run& run, const History& history) {
+bool may_have_come_and_gone(const RedisBatch& run, const ChangeHistory& history) {
   std::map<std::pair<KeyspaceId, std::string_view>, Revision> absent;
   Revision first = history.end();
-  for (const Run::Watched& watched : run.watched) {
+  for (const RedisBatch::WatchedKey& watched : run.watched) {
     if (watched.modified.none()) {
       const KeyspaceId keyspace = keyspace_of(run.keyspace, watched.db);
       absent.try_emplace({keyspace, watched.key}, watched.since);
@@ -112,7 +112,7 @@ bool may_have_come_and_gone(const Run& run, const History& history) {
     return true;
   }
   bool is_found = false;
-  history.visit(first, [&](const History::Entry& entry) {
+  history.visit(first, [&](const ChangeHistory::Entry& entry) {
     const auto watched = absent.find({entry.keyspace, entry.change.key});
     // Ignore expirations. A key that was past its TTL at the time of WATCH already counted as
     // missing, so its later removal is not a change.
@@ -124,42 +124,42 @@ bool may_have_come_and_gone(const Run& run, const History& history) {
   return is_found;
 }
 
-void configure_session(const Run& run, redis::Session& session) {
+void configure_session(const RedisBatch& run, redis::Session& session) {
   session.db = run.db;
   session.level = run.level;
   session.seed = run.seed;
-  session.may_block = run.kind == Run::Kind::kBlocking;
+  session.may_block = run.kind == RedisBatch::Kind::kBlocking;
 }
 
 }  // namespace
 
-Effort RedisPart::effort_of(std::string_view command) {
+ExecutionMode RedisExecutor::effort_of(std::string_view command) {
   size_t position = 0;
   if (command.size() >= 2) {
     position = static_cast<uint8_t>(command.front()) & verb_tag::kPositionMask;
   }
-  if (position == position_of<Run, Command>()) {
-    // The byte after the tag is Run::is_speculative, so the command need not be decoded.
-    return command[1] != 0 ? Effort::kSpeculative : Effort::kLong;
+  if (position == position_of<RedisBatch, Command>()) {
+    // The byte after the tag is RedisBatch::is_speculative, so the command need not be decoded.
+    return command[1] != 0 ? ExecutionMode::kSpeculative : ExecutionMode::kLong;
   }
   if (position == position_of<Fenced, Command>()) {
     const Result<Command> decoded = decode_command(command);
-    const Run* const run = decoded.ok() ? run_of(*decoded) : nullptr;
+    const RedisBatch* const run = decoded.ok() ? run_of(*decoded) : nullptr;
     if (run != nullptr && run->is_speculative) {
-      return Effort::kSpeculative;
+      return ExecutionMode::kSpeculative;
     }
-    return Effort::kLong;
+    return ExecutionMode::kLong;
   }
   const bool may_yield = command.size() >= SecondaryIndexes::kLargeDocumentBytes ||
-                         position == position_of<Release, Command>() ||
+                         position == position_of<AcknowledgePops, Command>() ||
                          position == position_of<PutMany, Command>() ||
                          position == position_of<DeleteRange, Command>() ||
                          position == position_of<ExpireDue, Command>();
-  return may_yield ? Effort::kLong : Effort::kShort;
+  return may_yield ? ExecutionMode::kLong : ExecutionMode::kShort;
 }
 
-redis::Outcome RedisPart::read(const Run& run, redis::Arguments words, Stamp now,
-                               redis::Reply& reply, redis::Lookups& lookups) {
+redis::Outcome RedisExecutor::read(const RedisBatch& run, redis::Arguments words, Stamp now,
+                                   redis::Reply& reply, redis::LookupCounters& lookups) {
   const RedisStore view(*this, run.keyspace, now);
   redis::Session session{.view = view,
                          .access = run.access,
@@ -177,11 +177,11 @@ redis::Outcome RedisPart::read(const Run& run, redis::Arguments words, Stamp now
 
 // ---- runs ---------------------------------------------------------------------------------------
 
-Answer RedisPart::run_query(const Run& query, Stamp now) {
+Answer RedisExecutor::run_query(const RedisBatch& query, Stamp now) {
   if (query.level > state::kFormatLevel) {
     return Status(Code::kUnavailable, "this replica runs an older release than the cluster");
   }
-  if (query.kind == Run::Kind::kEffects) {
+  if (query.kind == RedisBatch::Kind::kEffects) {
     return Status(Code::kInvalidArgument, "the effects of a script cannot be sent as a query");
   }
   const RedisStore view(*this, query.keyspace, now);
@@ -190,13 +190,13 @@ Answer RedisPart::run_query(const Run& query, Stamp now) {
   return answer_of(perform(query, session));
 }
 
-Answer RedisPart::run(const Run& command, const ApplyContext& context) {
+Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context) {
   if (is_entry_full() || (keys_.spaces().is_eviction_behind() &&
-                          command.kind != Run::Kind::kEffects && command.may_grow())) {
+                          command.kind != RedisBatch::Kind::kEffects && command.may_grow())) {
     return Status(Reason::kOverloaded);
   }
   yielder_ = context.yielder;
-  if (command.kind == Run::Kind::kEffects) {
+  if (command.kind == RedisBatch::Kind::kEffects) {
     return replay(command, context);
   }
   const bool is_speculative = log_.is_speculating() && command.is_speculative;
@@ -211,9 +211,9 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
                          .steps_max = budget_.steps,
                          .memory_bytes_max = budget_.memory_bytes,
                          .is_clock_skewed = command.is_clock_skewed};
-  const bool is_atomic = command.kind == Run::Kind::kAtomic;
+  const bool is_atomic = command.kind == RedisBatch::Kind::kAtomic;
   if (!is_speculative && !is_atomic) {
-    Result<Ran> ran = perform(command, session);
+    Result<BatchResult> ran = perform(command, session);
     keys_.add_steps(session.steps);
     return answer_of(std::move(ran));
   }
@@ -233,10 +233,11 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
   } else {
     undo_.begin();
   }
-  Result<Ran> ran = perform(command, session);
+  Result<BatchResult> ran = perform(command, session);
   keys_.add_steps(session.steps);
   Status refusal = ran.status();
-  if (ran.ok() && (ran->end == Ran::End::kDone || ran->end == Ran::End::kBlocked)) {
+  if (ran.ok() &&
+      (ran->end == BatchResult::Outcome::kDone || ran->end == BatchResult::Outcome::kBlocked)) {
     if (is_atomic) {
       refusal = store.commit();
     } else {
@@ -261,21 +262,23 @@ Answer RedisPart::run(const Run& command, const ApplyContext& context) {
                    "the transaction was stopped, took too long or changed too much; it was undone");
 }
 
-bool RedisPart::is_entry_full() const { return keys_.steps() > budget_.steps / kEntryStepsDivisor; }
+bool RedisExecutor::is_entry_full() const {
+  return keys_.steps() > budget_.steps / kEntryStepsDivisor;
+}
 
-uint64_t RedisPart::decompressed_by_compares(const Run& run, Stamp now) const {
+uint64_t RedisExecutor::decompressed_by_compares(const RedisBatch& run, Stamp now) const {
   uint64_t bytes = 0;
   for (const Compare& compare : run.compares) {
     const KeyRecord record = keys_.read(keyspace_of(run.keyspace, run.db), compare.key, now);
-    if (compare.what == Compare::What::kValue && record.is_packed) {
+    if (compare.what == Compare::Property::kValue && record.is_packed) {
       bytes += record.item.value_bytes;
     }
   }
   return bytes;
 }
 
-bool RedisPart::conditions_hold(const Run& run, Stamp now) const {
-  const auto is_unchanged = [&](const Run::Watched& watched) {
+bool RedisExecutor::conditions_hold(const RedisBatch& run, Stamp now) const {
+  const auto is_unchanged = [&](const RedisBatch::WatchedKey& watched) {
     const Item item = keys_.read(keyspace_of(run.keyspace, watched.db), watched.key, now).item;
     return item.modified == watched.modified && item.ends() == watched.ends;
   };
@@ -290,7 +293,7 @@ bool RedisPart::conditions_hold(const Run& run, Stamp now) const {
 // check needs the history of recent changes, which differs between replicas. So it uses the history
 // only if this replica alone runs the commands: in a read, or when the leader runs them first and
 // replicates only their writes.
-Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
+Result<BatchResult> RedisExecutor::perform(const RedisBatch& run, redis::Session& session) {
   reuse(replies_);
   redis::Reply reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
   configure_session(run, session);
@@ -302,12 +305,12 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   session.steps += decompressed_bytes / kWorkPerStep;
   // `is_only_here` means that no other replica runs these commands, so WATCH may use the history.
   const bool is_only_here = session.store == nullptr || session.effects != nullptr;
-  Ran ran{.held = conditions_hold(run, session.now) &&
-                  !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
+  BatchResult ran{.held = conditions_hold(run, session.now) &&
+                          !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
   if (session.store != nullptr) {
     ran.first_revision = log_.revision().next();
   }
-  const bool is_atomic = run.kind == Run::Kind::kAtomic;
+  const bool is_atomic = run.kind == RedisBatch::Kind::kAtomic;
   const uint64_t work_max =
       keys_.work() + (is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes);
   const uint64_t bytes_max = keys_.table().bytes() + kPipelineWorkBytes;
@@ -315,7 +318,7 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
        redis::read_command(reader, words_);) {
     if (keys_.work() > work_max) {
       if (is_atomic) {
-        ran.end = Ran::End::kTooLong;
+        ran.end = BatchResult::Outcome::kTooLong;
       }
       break;
     }
@@ -335,9 +338,10 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
     }
     const bool is_stopped = outcome == redis::Outcome::kStopped;
     if (outcome != redis::Outcome::kDone && (is_atomic || !is_stopped)) {
-      ran.end = outcome == redis::Outcome::kWrites ? Ran::End::kWrites : Ran::End::kTooLong;
+      ran.end = outcome == redis::Outcome::kWrites ? BatchResult::Outcome::kWrites
+                                                   : BatchResult::Outcome::kTooLong;
       if (is_atomic) {
-        return Ran{.end = ran.end, .db = run.db};
+        return BatchResult{.end = ran.end, .db = run.db};
       }
       break;
     }
@@ -359,12 +363,12 @@ Result<Ran> RedisPart::perform(const Run& run, redis::Session& session) {
   return ran;
 }
 
-void RedisPart::describe_wait(const redis::Blocked& blocked, Ran& ran) {
+void RedisExecutor::describe_wait(const redis::BlockedResult& blocked, BatchResult& ran) {
   again_.clear();
   if (const std::vector<std::string>& again = blocked.again; !again.empty()) {
     redis::append_command(std::vector<std::string_view>(again.begin(), again.end()), again_);
   }
-  ran.end = Ran::End::kBlocked;
+  ran.end = BatchResult::Outcome::kBlocked;
   ran.timeout_millis = static_cast<uint64_t>(blocked.timeout_millis);
   ran.again = again_;
 }
@@ -372,11 +376,11 @@ void RedisPart::describe_wait(const redis::Blocked& blocked, Ran& ran) {
 // Runs the Redis command in words_. If only the leader runs it, as with a script, its writes and
 // its reply are replicated afterwards, and must fit into one Raft proposal. Their size is only
 // known afterwards, so the command is undone if they turn out too large.
-redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
+redis::Outcome RedisExecutor::step(redis::Session& session, redis::Reply& reply) {
   if (session.effects == nullptr) {
     return redis::execute(session, words_, reply);
   }
-  const redis::Reply::Mark mark = reply.mark();
+  const redis::Reply::Savepoint mark = reply.mark();
   const size_t effects = effects_.size();
   const redis::Db effects_db = session.effects_db;
   undo_.begin();
@@ -396,7 +400,7 @@ redis::Outcome RedisPart::step(redis::Session& session, redis::Reply& reply) {
 // Only the leader runs a script, and it logs the script's writes and answer. Each replica calls
 // this function to apply those writes and return that answer. The writes are only valid for the
 // state and the timestamp that the leader used, so they are refused if either differs.
-Answer RedisPart::replay(const Run& effects, const ApplyContext& context) {
+Answer RedisExecutor::replay(const RedisBatch& effects, const ApplyContext& context) {
   const bool is_same = effects.digest == keys_.digest() && effects.at == context.at;
   if (!is_same) {
     return Status(Code::kUnavailable,
@@ -413,7 +417,7 @@ Answer RedisPart::replay(const Run& effects, const ApplyContext& context) {
   return kv::decode_answer(effects.answer);
 }
 
-void RedisPart::run_quietly(redis::Session& session, std::string_view commands) {
+void RedisExecutor::run_quietly(redis::Session& session, std::string_view commands) {
   redis::Outcome outcome = redis::Outcome::kDone;
   for (Reader reader(commands);
        outcome == redis::Outcome::kDone && redis::read_command(reader, words_);) {
@@ -427,17 +431,17 @@ void RedisPart::run_quietly(redis::Session& session, std::string_view commands) 
 
 // ---- speculative execution ----------------------------------------------------------------------
 
-void RedisPart::begin_speculation() {
+void RedisExecutor::begin_speculation() {
   ASSERT(undo_.is_idle());
   undo_.begin();
   log_.set_speculating(true);
 }
 
-void RedisPart::speculate(std::string_view bytes, const ApplyContext& context,
-                          SpeculationResult& result,
-                          const std::function<Answer(const Command&)>& apply) {
+void RedisExecutor::speculate(std::string_view bytes, const ApplyContext& context,
+                              SpeculationResult& result,
+                              const std::function<Answer(const Command&)>& apply) {
   const Result<Command> command = decode_command(bytes);
-  if (effort_of(bytes) != Effort::kSpeculative) {
+  if (effort_of(bytes) != ExecutionMode::kSpeculative) {
     // The leader is running a batch ahead of the log, to record the writes of its scripts. This
     // command is logged as it is, but apply it too, so that later scripts see its changes.
     if (command.ok() && can_be_undone(*command)) {
@@ -450,11 +454,11 @@ void RedisPart::speculate(std::string_view bytes, const ApplyContext& context,
   const Answer answer = command.ok() ? apply(*command) : Answer(command.status());
   result = {.changes = keys_.digest() != before};
   kv::encode(answer, result.answer);
-  Run effects{.kind = Run::Kind::kEffects,
-              .commands = effects_,
-              .digest = digest_,
-              .at = context.at,
-              .answer = result.answer};
+  RedisBatch effects{.kind = RedisBatch::Kind::kEffects,
+                     .commands = effects_,
+                     .digest = digest_,
+                     .at = context.at,
+                     .answer = result.answer};
   if (command.ok()) {
     const auto* const fenced = std::get_if<Fenced>(&*command);
     effects.keyspace = run_of(*command)->keyspace;
@@ -466,7 +470,7 @@ void RedisPart::speculate(std::string_view bytes, const ApplyContext& context,
   kv::encode(effects, result.command);
 }
 
-void RedisPart::end_speculation(Yielder* yielder) {
+void RedisExecutor::end_speculation(Yielder* yielder) {
   yielder_ = yielder;
   undo_.undo(yielder_);
   log_.set_speculating(false);
@@ -529,13 +533,13 @@ void RedisStore::expire(redis::Address at, Stamp expires) {
   keys_.touch(handle, expires);
 }
 
-void RedisStore::put_row(const Table::Place& place, std::string_view value) {
+void RedisStore::put_row(const Table::LookupHint& place, std::string_view value) {
   part_.log_.note_row();
   written_bytes_ += value.size();
   part_.rows_.put(place, part_.copied_.assign(value));
 }
 
-void RedisStore::erase_row(const Table::Place& place) {
+void RedisStore::erase_row(const Table::LookupHint& place) {
   part_.log_.note_row();
   part_.rows_.erase(place);
 }
@@ -560,7 +564,7 @@ void RedisStore::begin() {
     if (has_quota()) {
       used_before_ = keys_.spaces().against_quota(parent_);
     } else {
-      used_before_ = Amount();
+      used_before_ = UsageDelta();
     }
     drains_.reset();
     nominal_bytes_before_ = nominal_bytes(keys_.table());
@@ -577,7 +581,7 @@ void RedisStore::undo() {
   collected_work_ = work();
 }
 
-RedisStore::Cost RedisStore::collect_cost() {
+RedisStore::WriteCost RedisStore::collect_cost() {
   const uint64_t before = std::exchange(collected_work_, work());
   const uint64_t growth =
       std::max(table_memory_bytes(), table_memory_bytes_before_) - table_memory_bytes_before_;
@@ -589,7 +593,7 @@ RedisStore::Cost RedisStore::collect_cost() {
 // changes is taken from the undo journal, because the journal also has the indirect ones, such as
 // index updates and the removal of expired keys.
 uint64_t RedisStore::work() const {
-  const Journal& journal = part_.undo_.journal();
+  const UndoJournal& journal = part_.undo_.journal();
   return journal.size() * kStepsPerChange * kWorkPerStep + journal.bytes() + keys_.work() +
          written_bytes_;
 }
@@ -611,11 +615,11 @@ Status RedisStore::commit() {
 }
 
 Status RedisStore::check_growth() const {
-  const Amount used = has_quota() ? keys_.spaces().against_quota(parent_) : Amount();
+  const UsageDelta used = has_quota() ? keys_.spaces().against_quota(parent_) : UsageDelta();
   const int64_t bytes = used.bytes - used_before_.bytes;
   const bool drains = drains_.value_or(false);
-  if (bytes > 0 &&
-      (run_->growth == Run::Growth::kNone || (run_->growth == Run::Growth::kToDrain && !drains))) {
+  if (bytes > 0 && (run_->growth == RedisBatch::GrowthPolicy::kNone ||
+                    (run_->growth == RedisBatch::GrowthPolicy::kToDrain && !drains))) {
     return Status(Code::kQuotaExceeded, std::string(row_of(Reason::kShortOfMemory).message),
                   Reason::kShortOfMemory);
   }
@@ -639,8 +643,9 @@ namespace {
 constexpr Duration kUnackedPopTimeout = Duration::seconds(10);
 // Number of keys that the leader samples for each key that it evicts.
 constexpr uint64_t kSamples = 5;
-// How long a request to evict keys (Shrink) stays in effect. A node that is still over its memory
-// limit repeats the request well within this time, so eviction stops soon after the last request.
+// How long a request to evict keys (SetEvictionTarget) stays in effect. A node that is still over
+// its memory limit repeats the request well within this time, so eviction stops soon after the last
+// request.
 constexpr Duration kGoalLifetime = Duration::seconds(1);
 // How much the group's data may still grow during eviction before writers must wait. It is enough
 // for a few full batches of writes.
@@ -732,41 +737,41 @@ uint64_t seed_at(Revision revision, Stamp now) {
 
 }  // namespace
 
-Answer RedisPart::run(const Sweep& command, const ApplyContext&) {
-  return Settled{rows_.sweep(std::min<uint64_t>(command.limit, limits::kExpireItemsMax))};
+Answer RedisExecutor::run(const SweepDeleted& command, const ApplyContext&) {
+  return AdminResult{rows_.sweep(std::min<uint64_t>(command.limit, limits::kExpireItemsMax))};
 }
 
 // ---- unacknowledged pops ------------------------------------------------------------------------
 
-void RedisPart::add_unacked_pop(const Run& run, redis::Db db, std::string_view command) {
+void RedisExecutor::add_unacked_pop(const RedisBatch& run, redis::Db db, std::string_view command) {
   if (redis::setting_of(RedisStore(*this, run.keyspace, {}), redis::kPopsSetting) == "once") {
     return;
   }
-  const Stamp end = Lifetime::lasting(kUnackedPopTimeout).end(log_.at(), {});
+  const Stamp end = Expiration::lasting(kUnackedPopTimeout).end(log_.at(), {});
   rows_.add_unacked_pop({end, run.keyspace, db, run.pop_id, command});
   has_unacked_pop_ = true;
 }
 
-Answer RedisPart::run(const Release& command, const ApplyContext& context) {
+Answer RedisExecutor::run(const AcknowledgePops& command, const ApplyContext& context) {
   std::string record;
   for (const std::string_view pop_id : command.pop_ids) {
     if (command.gives_back && is_entry_full()) {
       break;  // The remaining pops time out later, and the leader then puts their elements back.
     }
-    Rows::UnackedPop unacked;
+    RedisRows::UnackedPop unacked;
     if (rows_.remove_unacked_pop(pop_id, record, unacked) && command.gives_back &&
         !MUTANT(holds_are_not_given_back)) {
       give_back(unacked, context);
     }
   }
-  return Settled{command.pop_ids.size()};
+  return AdminResult{command.pop_ids.size()};
 }
 
 // If the delivery of a blocking pop to its client is not confirmed in time, this function puts the
 // element back, even if that exceeds the quota. If the key has been overwritten with another type
 // in the meantime, the element is dropped. The overwrite would also have destroyed it if it had
 // never been popped.
-void RedisPart::give_back(const Rows::UnackedPop& unacked, const ApplyContext& context) {
+void RedisExecutor::give_back(const RedisRows::UnackedPop& unacked, const ApplyContext& context) {
   if (keys_.spaces().check_room(unacked.keyspace, 0, 0).code() == Code::kNotFound) {
     return;  // the keyspace was dropped
   }
@@ -784,16 +789,17 @@ void RedisPart::give_back(const Rows::UnackedPop& unacked, const ApplyContext& c
 
 // ---- listeners ----------------------------------------------------------------------------------
 
-Answer RedisPart::run(const Forget& command, const ApplyContext&) {
+Answer RedisExecutor::run(const DropSubscriptions& command, const ApplyContext&) {
   const uint64_t count = rows_.unsubscribe(command.listener);
   if (count > 0) {
     log_.bump_wake_count();
     log_.note({}, {.kind = Change::Kind::kForgotten, .version = command.listener});
   }
-  return Settled{count};
+  return AdminResult{count};
 }
 
-uint64_t RedisPart::publish(redis::Event event, std::string_view name, const KeyHandle& handle) {
+uint64_t RedisExecutor::publish(redis::Event event, std::string_view name,
+                                const KeyHandle& handle) {
   RedisStore store(*this, parent_keyspace(handle.keyspace), log_.at());
   uint64_t steps = 0;
   redis::notify(store, event, name, {db_of(handle.keyspace), handle.name},
@@ -804,8 +810,8 @@ uint64_t RedisPart::publish(redis::Event event, std::string_view name, const Key
 // ---- eviction -----------------------------------------------------------------------------------
 
 // A key is evicted even if it was written after the leader chose it: a cache may lose any key.
-Answer RedisPart::run(const Evict& command, const ApplyContext& context) {
-  Settled settled;
+Answer RedisExecutor::run(const Evict& command, const ApplyContext& context) {
+  AdminResult settled;
   for (const std::string_view key : command.keys) {
     if (keys_.must_stop()) {
       break;
@@ -826,26 +832,26 @@ Answer RedisPart::run(const Evict& command, const ApplyContext& context) {
   return settled;
 }
 
-Answer RedisPart::run(const Shrink& command, const ApplyContext& context) {
-  std::optional<Eviction::Goal> goal = rows_.eviction().goal();
+Answer RedisExecutor::run(const SetEvictionTarget& command, const ApplyContext& context) {
+  std::optional<Eviction::TargetSize> goal = rows_.eviction().goal();
   if (goal.has_value() && goal->end <= context.at) {
     goal.reset();
   }
-  if (command.target != Shrink::kNoTarget) {
+  if (command.target != SetEvictionTarget::kNoTarget) {
     const uint64_t target =
         std::min(command.target, goal.has_value() ? goal->target : kNominalBytesMax);
     const uint64_t ceiling = std::max(nominal_bytes(keys_.table()), target) + kGoalSlackBytes;
-    goal =
-        Eviction::Goal{.target = target,
-                       .ceiling = std::min(ceiling, goal.has_value() ? goal->ceiling : UINT64_MAX),
-                       .end = Lifetime::lasting(kGoalLifetime).end(context.at, {})};
+    goal = Eviction::TargetSize{
+        .target = target,
+        .ceiling = std::min(ceiling, goal.has_value() ? goal->ceiling : UINT64_MAX),
+        .end = Expiration::lasting(kGoalLifetime).end(context.at, {})};
   }
   rows_.store_goal(goal);
-  return Settled{};
+  return AdminResult{};
 }
 
-uint64_t RedisPart::bytes_over_goal() const {
-  const std::optional<Eviction::Goal>& goal = rows_.eviction().goal();
+uint64_t RedisExecutor::bytes_over_goal() const {
+  const std::optional<Eviction::TargetSize>& goal = rows_.eviction().goal();
   const uint64_t bytes = nominal_bytes(keys_.table());
   if (!goal.has_value() || bytes <= goal->target || keys_.spaces().evictable_bytes() == 0) {
     return 0;
@@ -853,13 +859,13 @@ uint64_t RedisPart::bytes_over_goal() const {
   return bytes - goal->target;
 }
 
-bool RedisPart::must_evict(KeyspaceId parent) const {
-  const Amount used = keys_.spaces().against_quota(parent);
+bool RedisExecutor::must_evict(KeyspaceId parent) const {
+  const UsageDelta used = keys_.spaces().against_quota(parent);
   return rows_.eviction().may_evict(parent, used.expiring) &&
          keys_.spaces().is_over_quota(parent, used);
 }
 
-bool RedisPart::is_eviction_due() const {
+bool RedisExecutor::is_eviction_due() const {
   return bytes_over_goal() > 0 ||
          std::ranges::any_of(rows_.eviction().policies(),
                              [this](const auto& it) { return must_evict(it.first); });
@@ -867,7 +873,7 @@ bool RedisPart::is_eviction_due() const {
 
 // Picks the keyspace to evict from, with a probability proportional to its evictable bytes.
 // REQUIRES: some keyspace has evictable keys.
-KeyspaceId RedisPart::choose_keyspace(uint64_t random) const {
+KeyspaceId RedisExecutor::choose_keyspace(uint64_t random) const {
   uint64_t place = random % keys_.spaces().evictable_bytes();
   for (auto policy = rows_.eviction().policies().begin();; ++policy) {
     const uint64_t bytes = keys_.spaces().evictable_bytes(policy->first);
@@ -880,9 +886,9 @@ KeyspaceId RedisPart::choose_keyspace(uint64_t random) const {
 
 // Picks the database to evict from, with a probability proportional to its evictable keys.
 // REQUIRES: the keyspace has evictable keys.
-KeyspaceId RedisPart::choose_database(KeyspaceId parent, uint64_t random) const {
+KeyspaceId RedisExecutor::choose_database(KeyspaceId parent, uint64_t random) const {
   const bool is_volatile = rows_.eviction().policies().at(parent).starts_with("volatile");
-  const Amount used = keys_.spaces().against_quota(parent);
+  const UsageDelta used = keys_.spaces().against_quota(parent);
   uint64_t place = random % static_cast<uint64_t>(is_volatile ? used.expiring : used.keys);
   for (redis::Db db = 0;; ++db) {
     const Usage usage = keys_.spaces().usage(keyspace_of(parent, db));
@@ -897,11 +903,11 @@ KeyspaceId RedisPart::choose_database(KeyspaceId parent, uint64_t random) const 
 // Chooses keys to evict, and returns an encoded Evict command, or an empty string if it finds none.
 // It tries to free `excess` bytes and to bring the keyspace within its quota. The chosen keys go
 // through the log, because the LRU and LFU statistics differ between replicas.
-std::string RedisPart::choose_victims(KeyspaceId parent, uint64_t excess, Stamp now) const {
+std::string RedisExecutor::choose_victims(KeyspaceId parent, uint64_t excess, Stamp now) const {
   uint64_t random = mix64(seed_at(log_.revision(), now));
   Evict evict{choose_database(parent, random)};
   VictimSampler sampler(keys_, rows_.eviction(), evict.keyspace, now);
-  Amount used = keys_.spaces().against_quota(parent);
+  UsageDelta used = keys_.spaces().against_quota(parent);
   // The attempts are bounded: under a volatile policy, a sample may contain no key with a TTL.
   for (size_t left = limits::kExpireItemsMax;
        left > 0 && (excess > 0 || keys_.spaces().is_over_quota(parent, used)); --left) {
@@ -923,7 +929,7 @@ std::string RedisPart::choose_victims(KeyspaceId parent, uint64_t excess, Stamp 
 
 // Returns an encoded command that removes expired fields from hashes of one database, or an empty
 // string. It skips dropped keyspaces, whose hashes are about to be deleted anyway.
-std::string RedisPart::expire_fields_command(Stamp now) const {
+std::string RedisExecutor::expire_fields_command(Stamp now) const {
   constexpr size_t kHashesMax = 256;
   std::optional<KeyspaceId> database;
   std::string commands;
@@ -940,7 +946,8 @@ std::string RedisPart::expire_fields_command(Stamp now) const {
   std::string bytes;
   if (database.has_value()) {
     kv::encode(
-        Run{.keyspace = parent_keyspace(*database), .db = db_of(*database), .commands = commands},
+        RedisBatch{
+            .keyspace = parent_keyspace(*database), .db = db_of(*database), .commands = commands},
         bytes);
   }
   return bytes;
@@ -952,9 +959,9 @@ std::string RedisPart::expire_fields_command(Stamp now) const {
 // removed when its heartbeats stop, but only due_step() has access to the times of the heartbeats.
 // So while any node has subscriptions, this returns "immediately", and due_step() computes how long
 // to wait.
-Stamp RedisPart::next_due() const {
+Stamp RedisExecutor::next_due() const {
   const bool has_work = rows_.has_garbage() || !rows_.listeners().empty() || is_eviction_due();
-  const std::optional<Eviction::Goal>& goal = rows_.eviction().goal();
+  const std::optional<Eviction::TargetSize>& goal = rows_.eviction().goal();
   if (has_work) {
     return Stamp();
   }
@@ -962,9 +969,10 @@ Stamp RedisPart::next_due() const {
                    goal.has_value() ? goal->end : Stamp::never()});
 }
 
-DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items) const {
-  DueStep step{.pause = std::min(rows_.next_pop_expiry(), now + kListenerSilenceMax) - now};
-  Release release{.pop_ids = rows_.expired_pop_ids(now), .gives_back = true};
+ExpiryStep RedisExecutor::due_step(Stamp now, const HeartbeatView& heard,
+                                   uint64_t sweep_items) const {
+  ExpiryStep step{.pause = std::min(rows_.next_pop_expiry(), now + kListenerSilenceMax) - now};
+  AcknowledgePops release{.pop_ids = rows_.expired_pop_ids(now), .gives_back = true};
   if (!release.pop_ids.empty()) {
     kv::encode(Command(std::move(release)), step.command);
     return step;
@@ -973,14 +981,14 @@ DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items)
     const Duration silence = heard.silence_of(ServiceId::kKv, std::to_string(listener));
     const Duration left = kListenerSilenceMax - std::min(silence, now - known.subscribed_at);
     if (left <= Duration()) {
-      kv::encode(Command(Forget{listener}), step.command);
+      kv::encode(Command(DropSubscriptions{listener}), step.command);
       return step;
     }
     step.pause = std::min(step.pause, left);
   }
-  if (const std::optional<Eviction::Goal>& goal = rows_.eviction().goal(); goal.has_value()) {
+  if (const std::optional<Eviction::TargetSize>& goal = rows_.eviction().goal(); goal.has_value()) {
     if (goal->end <= now) {
-      kv::encode(Command(Shrink{Shrink::kNoTarget}), step.command);
+      kv::encode(Command(SetEvictionTarget{SetEvictionTarget::kNoTarget}), step.command);
       return step;
     }
     step.pause = std::min(step.pause, goal->end - now);
@@ -990,8 +998,9 @@ DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items)
       step = {choose_victims(keyspace, 0, now), kEvictionRetryPause};
     }
   }
-  // The elements of deleted collections count towards the table's size until a background Sweep has
-  // freed them. Do not evict before that, or live keys would be removed needlessly.
+  // The elements of deleted collections count towards the table's size until a background
+  // SweepDeleted has freed them. Do not evict before that, or live keys would be removed
+  // needlessly.
   if (const uint64_t excess = bytes_over_goal();
       step.command.empty() && excess > 0 && !rows_.has_garbage()) {
     const KeyspaceId parent = choose_keyspace(seed_at(log_.revision(), now));
@@ -1007,7 +1016,7 @@ DueStep RedisPart::due_step(Stamp now, const Heard& heard, uint64_t sweep_items)
     }
   }
   if (step.command.empty() && rows_.has_garbage()) {
-    kv::encode(Command(Sweep{sweep_items}), step.command);
+    kv::encode(Command(SweepDeleted{sweep_items}), step.command);
   }
   return step;
 }

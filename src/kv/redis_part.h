@@ -1,16 +1,16 @@
 // SPDX-License-Identifier: Apache-2.0
-// RedisPart: the part of the key-value state machine that executes batches of Redis commands
+// RedisExecutor: the part of the key-value state machine that executes batches of Redis commands
 // (Runs). A batch is applied from the log, run as a read, or run speculatively on the leader.
-// RedisPart also does background work: it frees the elements of deleted collections, puts back
+// RedisExecutor also does background work: it frees the elements of deleted collections, puts back
 // elements whose blocking pop was not acknowledged, removes the subscriptions of dead nodes, and
 // evicts keys.
 //
 // RedisStore: the interface through which Redis commands read and write one keyspace.
 //
-// The replicated state is in Keys and Rows. RedisPart only owns the Lua interpreter and the buffers
-// that its answers point into.
+// The replicated state is in Keys and RedisRows. RedisExecutor only owns the Lua interpreter and
+// the buffers that its answers point into.
 //
-// A redis::Budget limits the work and memory of commands as follows:
+// A redis::WorkBudget limits the work and memory of commands as follows:
 //   1. A transaction has one budget for all its commands. In a pipeline, each command has its own.
 //      A transaction or command that exceeds its budget is rolled back.
 //   2. A pipeline stops early once it has used a small fraction of a budget. Likewise, once a log
@@ -32,14 +32,14 @@
 
 namespace quorate::kv {
 
-class RedisPart final : private Keys::Publisher {
+class RedisExecutor final : private Keys::Publisher {
  public:
   using MakeInterpreter = std::unique_ptr<redis::Interpreter> (*)();
   struct Options {
     MakeInterpreter make_interpreter = nullptr;
-    redis::Budget budget = {};
+    redis::WorkBudget budget = {};
   };
-  RedisPart(Keys& keys, ChangeLog& log, Rows& rows, Undo& undo, const Options& options)
+  RedisExecutor(Keys& keys, ChangeLog& log, RedisRows& rows, UndoLog& undo, const Options& options)
       : keys_(keys),
         log_(log),
         rows_(rows),
@@ -51,11 +51,11 @@ class RedisPart final : private Keys::Publisher {
 
   // ---- commands ---------------------------------------------------------------------------------
   // These implement the corresponding methods of State.
-  [[nodiscard]] static Effort effort_of(std::string_view command);
-  [[nodiscard]] redis::Outcome read(const Run& run, redis::Arguments words, Stamp now,
-                                    redis::Reply& reply, redis::Lookups& lookups);
-  [[nodiscard]] Answer run(const Run& command, const ApplyContext& context);
-  [[nodiscard]] Answer run_query(const Run& query, Stamp now);
+  [[nodiscard]] static ExecutionMode effort_of(std::string_view command);
+  [[nodiscard]] redis::Outcome read(const RedisBatch& run, redis::Arguments words, Stamp now,
+                                    redis::Reply& reply, redis::LookupCounters& lookups);
+  [[nodiscard]] Answer run(const RedisBatch& command, const ApplyContext& context);
+  [[nodiscard]] Answer run_query(const RedisBatch& query, Stamp now);
   void begin_speculation();
   // Executes one encoded command, such as a script, on the leader before it is logged, to find out
   // which writes to replicate. `apply` must apply a decoded command of any type to the state
@@ -65,16 +65,17 @@ class RedisPart final : private Keys::Publisher {
   void end_speculation(Yielder* yielder);
 
   // ---- background work --------------------------------------------------------------------------
-  [[nodiscard]] Answer run(const Release& command, const ApplyContext& context);
-  [[nodiscard]] Answer run(const Sweep& command, const ApplyContext& context);
-  [[nodiscard]] Answer run(const Forget& command, const ApplyContext& context);
+  [[nodiscard]] Answer run(const AcknowledgePops& command, const ApplyContext& context);
+  [[nodiscard]] Answer run(const SweepDeleted& command, const ApplyContext& context);
+  [[nodiscard]] Answer run(const DropSubscriptions& command, const ApplyContext& context);
   [[nodiscard]] Answer run(const Evict& command, const ApplyContext& context);
-  [[nodiscard]] Answer run(const Shrink& command, const ApplyContext& context);
+  [[nodiscard]] Answer run(const SetEvictionTarget& command, const ApplyContext& context);
   [[nodiscard]] Stamp next_due() const;
   [[nodiscard]] bool is_eviction_due() const;
   // Chooses the next background command that the leader should propose, if any. `sweep_items`
-  // limits how many elements of deleted collections one Sweep command erases.
-  [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard, uint64_t sweep_items) const;
+  // limits how many elements of deleted collections one SweepDeleted command erases.
+  [[nodiscard]] ExpiryStep due_step(Stamp now, const HeartbeatView& heard,
+                                    uint64_t sweep_items) const;
 
   [[nodiscard]] uint64_t evicted_keys() const { return evicted_keys_; }
   [[nodiscard]] size_t memory_bytes() const {
@@ -84,24 +85,25 @@ class RedisPart final : private Keys::Publisher {
  private:
   friend class RedisStore;
 
-  // Executes the Redis commands in `run`. Fails if a transaction (an atomic Run) exceeds a limit;
-  // the caller must then undo its changes.
-  [[nodiscard]] Result<Ran> perform(const Run& run, redis::Session& session);
-  void describe_wait(const redis::Blocked& blocked, Ran& ran);
+  // Executes the Redis commands in `run`. Fails if a transaction (an atomic RedisBatch) exceeds a
+  // limit; the caller must then undo its changes.
+  [[nodiscard]] Result<BatchResult> perform(const RedisBatch& run, redis::Session& session);
+  void describe_wait(const redis::BlockedResult& blocked, BatchResult& ran);
   [[nodiscard]] bool is_entry_full() const;
-  [[nodiscard]] uint64_t decompressed_by_compares(const Run& run, Stamp now) const;
-  [[nodiscard]] bool conditions_hold(const Run& run, Stamp now) const;
+  [[nodiscard]] uint64_t decompressed_by_compares(const RedisBatch& run, Stamp now) const;
+  [[nodiscard]] bool conditions_hold(const RedisBatch& run, Stamp now) const;
   [[nodiscard]] redis::Outcome step(redis::Session& session, redis::Reply& reply);
-  [[nodiscard]] Answer replay(const Run& effects, const ApplyContext& context);
+  [[nodiscard]] Answer replay(const RedisBatch& effects, const ApplyContext& context);
   void run_quietly(redis::Session& session, std::string_view commands);
 
-  void add_unacked_pop(const Run& run, redis::Db db, std::string_view command);
-  void give_back(const Rows::UnackedPop& unacked, const ApplyContext& context);
+  void add_unacked_pop(const RedisBatch& run, redis::Db db, std::string_view command);
+  void give_back(const RedisRows::UnackedPop& unacked, const ApplyContext& context);
   uint64_t publish(redis::Event event, std::string_view name, const KeyHandle& handle) override;
   [[nodiscard]] std::string expire_fields_command(Stamp now) const;
   [[nodiscard]] bool must_evict(KeyspaceId parent) const;
-  // Returns by how much the table's size (nominal_bytes()) exceeds the target that a Shrink command
-  // has set. Returns zero if there is no target, or if no key may be evicted.
+  // Returns by how much the table's size (nominal_bytes()) exceeds the target that a
+  // SetEvictionTarget command has set. Returns zero if there is no target, or if no key may be
+  // evicted.
   [[nodiscard]] uint64_t bytes_over_goal() const;
   [[nodiscard]] KeyspaceId choose_keyspace(uint64_t random) const;
   [[nodiscard]] KeyspaceId choose_database(KeyspaceId parent, uint64_t random) const;
@@ -109,10 +111,10 @@ class RedisPart final : private Keys::Publisher {
 
   Keys& keys_;
   ChangeLog& log_;
-  Rows& rows_;
-  Undo& undo_;
+  RedisRows& rows_;
+  UndoLog& undo_;
   const MakeInterpreter make_interpreter_;
-  const redis::Budget budget_;
+  const redis::WorkBudget budget_;
   std::unique_ptr<redis::Interpreter> interpreter_;
 
   Yielder* yielder_ = nullptr;  // lets the current command pause; may be null
@@ -135,7 +137,7 @@ class RedisStore final : public redis::Store {
  public:
   // `run` is the batch of commands that is being executed. If it is null, the store enforces no
   // quota, and keeps no record for putting back the elements of a blocking pop.
-  RedisStore(RedisPart& part, KeyspaceId parent, Stamp now, const Run* run = nullptr)
+  RedisStore(RedisExecutor& part, KeyspaceId parent, Stamp now, const RedisBatch* run = nullptr)
       : part_(part), keys_(part.keys_), parent_(parent), now_(now), run_(run) {}
 
   [[nodiscard]] redis::Key find(redis::Address at, bool with_value) const override;
@@ -149,8 +151,8 @@ class RedisStore final : public redis::Store {
   [[nodiscard]] Status put(redis::Address at, const redis::Key& key) override;
   void remove(redis::Address at, bool keeps_rows) override;
   void expire(redis::Address at, Stamp expires) override;
-  void put_row(const Table::Place& place, std::string_view value) override;
-  void erase_row(const Table::Place& place) override;
+  void put_row(const Table::LookupHint& place, std::string_view value) override;
+  void erase_row(const Table::LookupHint& place) override;
   void emit(std::string_view channel, std::string_view message, bool is_sharded) override;
   void add_unacked_pop(redis::Db db, std::string_view command) override;
   void begin() override;
@@ -159,7 +161,7 @@ class RedisStore final : public redis::Store {
   void note_write(bool is_allowed_when_full) override {
     drains_ = drains_.value_or(is_allowed_when_full);
   }
-  [[nodiscard]] Cost collect_cost() override;
+  [[nodiscard]] WriteCost collect_cost() override;
 
  private:
   // A KeyHandle that owns its name, so that the name stays valid when the table changes.
@@ -168,7 +170,8 @@ class RedisStore final : public redis::Store {
   };
 
   [[nodiscard]] bool has_quota() const {
-    return run_ != nullptr && (keys_.spaces().has_any_quota() || run_->growth != Run::Growth::kAny);
+    return run_ != nullptr &&
+           (keys_.spaces().has_any_quota() || run_->growth != RedisBatch::GrowthPolicy::kAny);
   }
   [[nodiscard]] Status check_growth() const;
   // These return an estimate of the work done so far, and the table's memory usage. To get the cost
@@ -176,16 +179,16 @@ class RedisStore final : public redis::Store {
   [[nodiscard]] uint64_t work() const;
   [[nodiscard]] uint64_t table_memory_bytes() const;
 
-  RedisPart& part_;
+  RedisExecutor& part_;
   Keys& keys_;
   const KeyspaceId parent_;
   const Stamp now_;
-  const Run* const run_;
-  size_t depth_ = 0;    // nesting depth of begin()
-  Amount used_before_;  // usage at the outermost begin(); set only if has_quota()
+  const RedisBatch* const run_;
+  size_t depth_ = 0;        // nesting depth of begin()
+  UsageDelta used_before_;  // usage at the outermost begin(); set only if has_quota()
   // At the memory limit, a script may still be allowed to add data if its first write is a command
-  // like LPOP (Run::Growth::kToDrain). True if the first write since the outermost begin() was of
-  // that kind. Unset until that write.
+  // like LPOP (RedisBatch::GrowthPolicy::kToDrain). True if the first write since the outermost
+  // begin() was of that kind. Unset until that write.
   std::optional<bool> drains_;
   uint64_t nominal_bytes_before_ = 0;
   uint64_t table_memory_bytes_before_ = 0;

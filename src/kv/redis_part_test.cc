@@ -19,16 +19,16 @@ class KvRedisPart : public KvParts {
     redis::append_command(words, bytes);
     return bytes;
   }
-  std::string reply_to(const std::vector<std::string_view>& words, kv::Run run = {}) {
+  std::string reply_to(const std::vector<std::string_view>& words, kv::RedisBatch run = {}) {
     const std::string commands = encoded_words(words);
     run.keyspace = kShop;
     run.commands = commands;
-    return std::string(std::get<Ran>(part.run(run, next())).replies);
+    return std::string(std::get<BatchResult>(part.run(run, next())).replies);
   }
   // Runs the command that the leader would propose.
   template <class V>
   void run_due() {
-    class Silent final : public Heard {
+    class Silent final : public HeartbeatView {
       [[nodiscard]] Duration silence_of(ServiceId, std::string_view) const override { return {}; }
     };
     ASSERT_LE(part.next_due(), context.at);
@@ -36,25 +36,25 @@ class KvRedisPart : public KvParts {
     EXPECT_EQ(refusal_of(part.run(std::get<V>(*decode_command(bytes)), next())), Code::kOk);
   }
 
-  RedisPart part{keys, log, rows, undo, {}};
+  RedisExecutor part{keys, log, rows, undo, {}};
 };
 
 TEST_F(KvRedisPart, a_read_only_pipeline_stops_at_the_first_write) {
   set("a", "1");
   const std::string commands = encoded_words({"GET", "a"}) + encoded_words({"DEL", "a"});
   const auto ran =
-      std::get<Ran>(part.run_query({.keyspace = kShop, .commands = commands}, context.at));
+      std::get<BatchResult>(part.run_query({.keyspace = kShop, .commands = commands}, context.at));
   EXPECT_EQ(ran.replies, "$1\r\n1\r\n");
-  EXPECT_EQ(ran.end, Ran::End::kWrites);
+  EXPECT_EQ(ran.end, BatchResult::Outcome::kWrites);
   EXPECT_EQ(value_of("a"), "1");
 }
 
 TEST_F(KvRedisPart, a_popped_element_is_put_back_unless_the_pop_is_acknowledged) {
   EXPECT_EQ(reply_to({"RPUSH", "l", "x"}), ":1\r\n");
-  reply_to({"BLPOP", "l", "0"}, {.kind = kv::Run::Kind::kBlocking, .pop_id = "connection"});
+  reply_to({"BLPOP", "l", "0"}, {.kind = kv::RedisBatch::Kind::kBlocking, .pop_id = "connection"});
   EXPECT_EQ(reply_to({"LLEN", "l"}), ":0\r\n");
   context.at = part.next_due();
-  run_due<Release>();
+  run_due<AcknowledgePops>();
   EXPECT_EQ(reply_to({"LLEN", "l"}), ":1\r\n");
   EXPECT_EQ(part.next_due(), Stamp::never());
 }

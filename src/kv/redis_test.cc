@@ -52,7 +52,7 @@ class KvRedis : public ::testing::Test {
     return copy.digest();
   }
 
-  redis::Rig rig_;
+  redis::Harness rig_;
 };
 
 TEST_F(KvRedis, a_deleted_collection_frees_its_quota_at_once_and_its_rows_incrementally) {
@@ -87,7 +87,7 @@ TEST_F(KvRedis, a_quota_that_expired_keys_fill_is_not_reported_as_exceeded) {
   for (size_t key = 0; key < 3 * limits::kExpireItemsMax; ++key) {
     rig_.apply(bytes_of(Put{.keyspace = KeyspaceId(7),
                             .key = std::to_string(key),
-                            .lifetime = Lifetime::lasting(Duration::seconds(100))}));
+                            .lifetime = Expiration::lasting(Duration::seconds(100))}));
   }
   rig_.apply(bytes_of(SetKeyspace{.revision = 1, .keys_max = 1}));
   rig_("set old v ex 101");
@@ -135,11 +135,11 @@ TEST_F(KvRedis, a_transaction_that_copies_too_much_is_undone_and_a_pipeline_paus
     copies += encoded({"copy", "big", std::to_string(at)});
   }
   const uint64_t digest = state().digest();
-  EXPECT_EQ(
-      code_of(rig_.apply(bytes_of(kv::Run{.kind = kv::Run::Kind::kAtomic, .commands = copies}))),
-      Code::kTooLarge);
+  EXPECT_EQ(code_of(rig_.apply(bytes_of(
+                kv::RedisBatch{.kind = kv::RedisBatch::Kind::kAtomic, .commands = copies}))),
+            Code::kTooLarge);
   EXPECT_EQ(state().digest(), digest);
-  rig_.apply(bytes_of(kv::Run{.commands = copies}));
+  rig_.apply(bytes_of(kv::RedisBatch{.commands = copies}));
   EXPECT_LE(state().usage().keys, 3u);
 }
 
@@ -149,8 +149,8 @@ TEST_F(KvRedis, script_effects_are_rejected_if_the_state_or_the_timestamp_differ
   SpeculationResult result;
   rig_.leader.begin_speculation();
   rig_.leader.speculate(bytes_of(Put{.key = "n", .value = "6"}), context, result);
-  rig_.leader.speculate(bytes_of(kv::Run{.is_speculative = true, .commands = script}), context,
-                        result);
+  rig_.leader.speculate(bytes_of(kv::RedisBatch{.is_speculative = true, .commands = script}),
+                        context, result);
   rig_.leader.end_speculation(nullptr);
   EXPECT_TRUE(result.changes);
   EXPECT_EQ(state().digest(), 0u);
@@ -169,10 +169,10 @@ TEST_F(KvRedis, a_blocking_pop_is_undone_unless_it_is_acknowledged) {
   EXPECT_EQ(rig_("blpop l 0"), "*2 l a");
   rig_.pop_id = "connection-one--2";
   EXPECT_EQ(rig_("blpop l 0"), "*2 l b");
-  rig_.apply(bytes_of(Release{{"connection-one--1"}}));
+  rig_.apply(bytes_of(AcknowledgePops{{"connection-one--1"}}));
   rig_.pop_id = "connection-two--1";
   EXPECT_EQ(rig_("blpop l 0"), "*2 l c");
-  rig_.apply(bytes_of(Release{{"connection-two--1"}}));
+  rig_.apply(bytes_of(AcknowledgePops{{"connection-two--1"}}));
   EXPECT_EQ(restored_digest(), state().digest());
   EXPECT_EQ(tidy(), 0u);
   rig_.now = rig_.now + Duration::seconds(10);
@@ -207,14 +207,14 @@ TEST_F(KvRedis, published_messages_survive_large_writes_but_not_a_rollback) {
   std::string commands;
   redis::append_command(std::vector<std::string_view>{"publish", "news", "undone"}, commands);
   redis::append_command(std::vector<std::string_view>{"set", "", "refused"}, commands);
-  rig_.apply(bytes_of(kv::Run{.kind = kv::Run::Kind::kAtomic, .commands = commands}));
+  rig_.apply(bytes_of(kv::RedisBatch{.kind = kv::RedisBatch::Kind::kAtomic, .commands = commands}));
   rig_("publish news second");
   const Revision second = state().revision();
   rig_("set other value");
   ASSERT_GT(state().history().begin(), first);
 
-  const Trail query{.after = before, .only_messages = true};
-  const auto trailed = std::get<Trailed>(state().query(query, rig_.now));
+  const ReadChangeFeed query{.after = before, .only_messages = true};
+  const auto trailed = std::get<ChangeFeedPage>(state().query(query, rig_.now));
   ASSERT_EQ(trailed.entries.size(), 2u);
   EXPECT_EQ(trailed.entries[0].change.value, "first");
   EXPECT_EQ(trailed.entries[0].change.revision, first);
@@ -279,8 +279,8 @@ TEST_F(KvRedis, eviction_removes_only_keys_that_the_policy_allows_and_stops_afte
   EXPECT_NEAR(static_cast<double>(evicted), 15, 2);
   EXPECT_EQ(state().usage().expiring, 30 - evicted);
 
-  rig_.apply(bytes_of(Shrink{0}));
-  rig_.apply(bytes_of(Shrink{1'000'000'000}));
+  rig_.apply(bytes_of(SetEvictionTarget{0}));
+  rig_.apply(bytes_of(SetEvictionTarget{1'000'000'000}));
   tidy();
   EXPECT_EQ(state().usage().keys, 2'970u) << "the lowest target counts";
   rig_.now = rig_.now + Duration::seconds(1);
@@ -320,7 +320,7 @@ TEST_F(KvRedis, garbage_is_collected_before_keys_are_evicted) {
   rig_("set kept v");
   push("l", 100, std::string(600, 'e'));
   rig_("del l");
-  rig_.apply(bytes_of(Shrink{1'000}));
+  rig_.apply(bytes_of(SetEvictionTarget{1'000}));
   tidy();
   EXPECT_EQ(rig_("get kept"), "v");
 }
@@ -328,7 +328,7 @@ TEST_F(KvRedis, garbage_is_collected_before_keys_are_evicted) {
 TEST_F(KvRedis, keys_that_expire_all_the_time_do_not_stop_the_eviction) {
   rig_("_set maxmemory-policy allkeys-lru");
   rig_("set old v");
-  rig_.apply(bytes_of(Shrink{0}));
+  rig_.apply(bytes_of(SetEvictionTarget{0}));
   for (int at = 0; at < 5; ++at) {
     rig_("set brief v px 1");
     rig_.now = rig_.now + Duration::millis(2);
@@ -339,11 +339,11 @@ TEST_F(KvRedis, keys_that_expire_all_the_time_do_not_stop_the_eviction) {
 
 TEST_F(KvRedis, writers_wait_while_they_are_ahead_of_the_eviction) {
   rig_("_set maxmemory-policy allkeys-random");
-  rig_.apply(bytes_of(Shrink{1'000}));
+  rig_.apply(bytes_of(SetEvictionTarget{1'000}));
   rig_.run({"set", "big", std::string(5'000'000, 'v')});
   const std::string push_one = encoded({"rpush", "l", "x"});
   const std::string writes[] = {bytes_of(Put{.key = "k", .value = "v"}),
-                                bytes_of(kv::Run{.commands = push_one})};
+                                bytes_of(kv::RedisBatch{.commands = push_one})};
   for (const std::string& write : writes) {
     EXPECT_EQ(std::get<Status>(decode_answer(rig_.apply(write))).reason(), Reason::kOverloaded);
   }
@@ -355,15 +355,15 @@ TEST_F(KvRedis, writers_wait_while_they_are_ahead_of_the_eviction) {
 }
 
 TEST_F(KvRedis, while_memory_is_short_a_script_may_add_data_only_to_drain_a_queue) {
-  using Growth = kv::Run::Growth;
+  using GrowthPolicy = kv::RedisBatch::GrowthPolicy;
   const std::string add = " redis.call('rpush', 'events', 'a long event') return 1";
-  const std::tuple<Growth, std::string, bool> cases[] = {
-      {Growth::kToDrain, "redis.call('llen', 'waiting')", false},
-      {Growth::kToDrain, "redis.call('lpop', 'waiting')", true},
-      {Growth::kToDrain, "redis.call('rpoplpush', 'waiting', 'active')", true},
-      {Growth::kToDrain, "#!lua\nredis.call('lpop', 'waiting')", false},
-      {Growth::kToDrain, "#!lua flags=allow-oom\n", true},
-      {Growth::kNone, "redis.call('lpop', 'waiting')", false}};
+  const std::tuple<GrowthPolicy, std::string, bool> cases[] = {
+      {GrowthPolicy::kToDrain, "redis.call('llen', 'waiting')", false},
+      {GrowthPolicy::kToDrain, "redis.call('lpop', 'waiting')", true},
+      {GrowthPolicy::kToDrain, "redis.call('rpoplpush', 'waiting', 'active')", true},
+      {GrowthPolicy::kToDrain, "#!lua\nredis.call('lpop', 'waiting')", false},
+      {GrowthPolicy::kToDrain, "#!lua flags=allow-oom\n", true},
+      {GrowthPolicy::kNone, "redis.call('lpop', 'waiting')", false}};
   push("waiting", 10, "j");
   for (const auto& [growth, script, is_allowed] : cases) {
     rig_.growth = growth;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Declares Run, which carries Redis commands to a Raft group (redis/README.md), and the commands
-// for related background work, such as eviction.
+// Declares RedisBatch, which carries Redis commands to a Raft group (redis/README.md), and the
+// commands for related background work, such as eviction.
 //
-// Only nodes send these, never clients. The node that sends a Run must already have checked the
-// client's rights for its keys.
+// Only nodes send these, never clients. The node that sends a RedisBatch must already have checked
+// the client's rights for its keys.
 #pragma once
 
 #include <cstdint>
@@ -22,8 +22,8 @@ inline constexpr Rule kPopIds = {.max = limits::kExpireItemsMax, .each = &kPopId
 
 // A batch of Redis commands, sent to a group as one command or query: a single command, a MULTI
 // transaction, or part of a client's pipeline. No other client's command runs in between.
-struct Run {
-  using Answer = Ran;
+struct RedisBatch {
+  using Answer = BatchResult;
   enum class Kind : uint8_t {
     // Independent commands. The group always runs the first command. It may stop before any later
     // command if the replies have grown too large or the batch has done too much work.
@@ -35,12 +35,12 @@ struct Run {
   // Nobody knows whether a script adds data until the leader runs it. So the node that the client
   // is connected to says in advance whether growth is allowed, based on its own free memory. The
   // same applies to the other commands that only the leader executes.
-  enum class Growth : uint8_t {
+  enum class GrowthPolicy : uint8_t {
     kAny = 0,
     kNone = 1,
     kToDrain = 2,  // only if its first write is allowed while memory is short; see redis::Store
   };
-  struct Watched {
+  struct WatchedKey {
     redis::Db db = 0;
     std::string_view key = {};
     Revision modified = {};  // the revision of the key's last change; 0 if it was missing
@@ -53,11 +53,11 @@ struct Run {
       io("ends", self.ends);
       io("since", self.since);
     }
-    bool operator==(const Watched&) const = default;
+    bool operator==(const WatchedKey&) const = default;
   };
-  // If true, only the leader executes the commands. It replicates the resulting writes (as a Run of
-  // kind kEffects), not the commands. Set for commands with the flag kSpeculative, such as EVAL,
-  // and for reads that were too long to run as a query.
+  // If true, only the leader executes the commands. It replicates the resulting writes (as a
+  // RedisBatch of kind kEffects), not the commands. Set for commands with the flag kSpeculative,
+  // such as EVAL, and for reads that were too long to run as a query.
   bool is_speculative = false;
   Kind kind = Kind::kPipeline;
   KeyspaceId keyspace = {};
@@ -66,19 +66,19 @@ struct Run {
   uint64_t seed = 0;               // for reads with random results
   std::string_view commands = {};  // see redis::append_command()
   redis::Access access = {};
-  Growth growth = Growth::kAny;
+  GrowthPolicy growth = GrowthPolicy::kAny;
   // The client's address and user name, which the leader reports if a script runs for long. The
   // leader also shares its time among the users. They are only sent if `is_speculative` is true.
   std::string_view client = {};
   std::string_view user = {};
-  // The conditions of an atomic Run. If a watched key has changed or a compare is false, the group
-  // executes `otherwise` instead of `commands`.
-  std::vector<Watched> watched = {};
+  // The conditions of an atomic RedisBatch. If a watched key has changed or a compare is false, the
+  // group executes `otherwise` instead of `commands`.
+  std::vector<WatchedKey> watched = {};
   std::vector<Compare> compares = {};
   std::string_view otherwise = {};
   // For a blocking pop: identifies the connection and this pop. The group remembers how to put the
-  // popped element back, in case the reply is lost. It keeps that record until it applies a Release
-  // with this id, or the connection's next pop.
+  // popped element back, in case the reply is lost. It keeps that record until it applies an
+  // AcknowledgePops with this id, or the connection's next pop.
   std::string_view pop_id = {};
   // The next three fields are only used with kEffects, which replicates the writes of a script that
   // the leader has run. `digest` and `at` are the state digest and the timestamp that the script
@@ -95,12 +95,12 @@ struct Run {
 
   [[nodiscard]] FieldError error() const;
   // Checks that this release supports the format level `level`, and that all commands exist at that
-  // level. Returns kCorrupted if not. A node must never propose a Run that fails this check,
+  // level. Returns kCorrupted if not. A node must never propose a RedisBatch that fails this check,
   // because a replica stops at a log entry that it cannot execute.
   [[nodiscard]] Status check_known() const;
   [[nodiscard]] bool may_grow() const;
   // A node at its memory limit keeps a reserve for commands that add only a little data, such as
-  // LMOVE. True if this Run contains such a command.
+  // LMOVE. True if this RedisBatch contains such a command.
   [[nodiscard]] bool uses_reserve() const;
   static void fields(auto& self, auto& io) {
     io("is_tried", self.is_speculative);
@@ -132,55 +132,56 @@ struct Run {
       io("holder", self.pop_id, kPopId);
     }
   }
-  bool operator==(const Run&) const = default;
+  bool operator==(const RedisBatch&) const = default;
 };
 
 // Tells the group whether the replies of blocking pops have reached their clients (see
-// Run::pop_id). If `gives_back` is true, they have not, and the group pushes the popped elements
-// back. Otherwise the pops are acknowledged, and the group deletes its records of them.
-struct Release {
-  using Answer = Settled;
+// RedisBatch::pop_id). If `gives_back` is true, they have not, and the group pushes the popped
+// elements back. Otherwise the pops are acknowledged, and the group deletes its records of them.
+struct AcknowledgePops {
+  using Answer = AdminResult;
   std::vector<std::string_view> pop_ids = {};
   bool gives_back = false;
   static void fields(auto& self, auto& io) {
     io("holders", self.pop_ids, kPopIds);
     io("gives_back", self.gives_back);
   }
-  bool operator==(const Release&) const = default;
+  bool operator==(const AcknowledgePops&) const = default;
 };
 
 // Erases the elements (rows) of deleted collections, for at most `limit` steps. Deleting a large
 // collection only removes its key; the leader then proposes this command until the rows are gone.
-struct Sweep {
-  using Answer = Settled;
+struct SweepDeleted {
+  using Answer = AdminResult;
   uint64_t limit = 0;
   static void fields(auto& self, auto& io) { io("limit", self.limit); }
-  bool operator==(const Sweep&) const = default;
+  bool operator==(const SweepDeleted&) const = default;
 };
 
 // Removes the Pub/Sub subscriptions of a node process (a listener, see redis/messages.h). The
-// leader proposes it when that process has sent no Listen heartbeat for kListenerSilenceMax.
-struct Forget {
-  using Answer = Settled;
+// leader proposes it when that process has sent no RenewSubscriptions heartbeat for
+// kListenerSilenceMax.
+struct DropSubscriptions {
+  using Answer = AdminResult;
   uint64_t listener = 0;
   static void fields(auto& self, auto& io) { io("listener", self.listener); }
-  bool operator==(const Forget&) const = default;
+  bool operator==(const DropSubscriptions&) const = default;
 };
 inline constexpr Duration kListenerSilenceMax = Duration::seconds(10);
 
 // The heartbeat by which a node process keeps its Pub/Sub subscriptions alive. The answer's `steps`
 // is the number of subscriptions that the group has for that process.
-struct Listen {
-  using Answer = Settled;
+struct RenewSubscriptions {
+  using Answer = AdminResult;
   uint64_t listener = 0;
   static void fields(auto& self, auto& io) { io("listener", self.listener); }
-  bool operator==(const Listen&) const = default;
+  bool operator==(const RenewSubscriptions&) const = default;
 };
 
 // Evicts the given keys. The leader chooses them and proposes this command if a keyspace is over
-// its quota, or if a node has asked for memory to be freed (Shrink).
+// its quota, or if a node has asked for memory to be freed (SetEvictionTarget).
 struct Evict {
-  using Answer = Settled;
+  using Answer = AdminResult;
   KeyspaceId keyspace = {};
   std::vector<std::string_view> keys = {};
   static void fields(auto& self, auto& io) {
@@ -193,25 +194,27 @@ struct Evict {
 // Asks the group to evict keys during the next second, whenever its table is larger than `target`
 // bytes (as counted by nominal_bytes() in record.h). Any node that is over its memory limit
 // proposes this command. If several nodes do, the lowest target applies.
-struct Shrink {
-  using Answer = Settled;
+struct SetEvictionTarget {
+  using Answer = AdminResult;
   // A `target` that requests no eviction. The leader proposes it to clear the target of an earlier
-  // Shrink once that target has expired.
+  // SetEvictionTarget once that target has expired.
   static constexpr uint64_t kNoTarget = UINT64_MAX;
   uint64_t target = 0;
   static void fields(auto& self, auto& io) { io("target", self.target); }
-  bool operator==(const Shrink&) const = default;
+  bool operator==(const SetEvictionTarget&) const = default;
 };
 
-// When a Run is sent as a query, it cannot write. Execution stops before the first Redis command
-// that needs to write, and the answer reports that in Ran::end.
-using Query = std::variant<Get, GetMany, Scan, Changes, Stats, Find, Indexes, Run, Trail, Listen>;
+// When a RedisBatch is sent as a query, it cannot write. Execution stops before the first Redis
+// command that needs to write, and the answer reports that in BatchResult::end.
+using Query = std::variant<Get, GetMany, Scan, Changes, Stats, Find, Indexes, RedisBatch,
+                           ReadChangeFeed, RenewSubscriptions>;
 
 }  // namespace quorate::kv
 
 template <>
-inline constexpr std::array<std::string_view, 4> quorate::verb::kNamesOf<quorate::kv::Run::Kind> = {
-    "pipeline", "atomic", "blocking", "effects"};
+inline constexpr std::array<std::string_view, 4>
+    quorate::verb::kNamesOf<quorate::kv::RedisBatch::Kind> = {"pipeline", "atomic", "blocking",
+                                                              "effects"};
 template <>
-inline constexpr std::array<std::string_view, 3> quorate::verb::kNamesOf<quorate::kv::Run::Growth> =
-    {"any", "none", "to_drain"};
+inline constexpr std::array<std::string_view, 3>
+    quorate::verb::kNamesOf<quorate::kv::RedisBatch::GrowthPolicy> = {"any", "none", "to_drain"};

@@ -4,16 +4,16 @@
 namespace quorate::kv {
 namespace {
 
-ShownItem shown_previous(const Item& item) {
+ResponseItem shown_previous(const Item& item) {
   if (!item.found()) {
-    return ShownItem();
+    return ResponseItem();
   }
-  return ShownItem::of({}, item, true);
+  return ResponseItem::of({}, item, true);
 }
 
 }  // namespace
 
-ShownItem ShownItem::of(std::string_view key, const Item& item, bool with_value) {
+ResponseItem ResponseItem::of(std::string_view key, const Item& item, bool with_value) {
   return {.key = key,
           .value = item.value,
           .type = item.is_collection() ? redis::name_of(item.type) : "",
@@ -27,42 +27,43 @@ ShownItem ShownItem::of(std::string_view key, const Item& item, bool with_value)
           .is_null = !item.found()};
 }
 
-PutResponse PutResponse::of(const Written& written, const Wanted&) {
+PutResponse PutResponse::of(const PutResult& written, const ResponseOptions&) {
   return {written.version, written.revision, shown_previous(written.previous)};
 }
 
-DeleteResponse DeleteResponse::of(const Removed& removed, const Wanted&) {
+DeleteResponse DeleteResponse::of(const DeleteResult& removed, const ResponseOptions&) {
   return {removed.count, removed.revision, shown_previous(removed.previous)};
 }
 
-ItemsResponse ItemsResponse::of(const Items& found, const Wanted& wanted) {
+ItemsResponse ItemsResponse::of(const GetManyResult& found, const ResponseOptions& wanted) {
   ItemsResponse response;
   response.items.reserve(found.items.size());
   for (size_t at = 0; at < found.items.size() && at < wanted.keys.size(); ++at) {
-    response.items.push_back(ShownItem::of(wanted.keys[at], found.items[at], wanted.with_values));
+    response.items.push_back(
+        ResponseItem::of(wanted.keys[at], found.items[at], wanted.with_values));
   }
   return response;
 }
 
-PageResponse PageResponse::of(const Page& page, const Wanted& wanted) {
+PageResponse PageResponse::of(const ScanPage& page, const ResponseOptions& wanted) {
   PageResponse response{.resume = page.resume};
   response.items.reserve(page.items.size());
   for (const Item& item : page.items) {
-    response.items.push_back(ShownItem::of(item.key, item, wanted.with_values));
+    response.items.push_back(ResponseItem::of(item.key, item, wanted.with_values));
   }
   return response;
 }
 
-PageResponse PageResponse::of(const Hits& page, const Wanted& wanted) {
+PageResponse PageResponse::of(const FindResult& page, const ResponseOptions& wanted) {
   PageResponse response{.resume = page.resume};
   response.items.reserve(page.hits.size());
-  for (const Hit& hit : page.hits) {
-    response.items.push_back(ShownItem::of(hit.key(), hit.item, wanted.with_values));
+  for (const IndexHit& hit : page.hits) {
+    response.items.push_back(ResponseItem::of(hit.key(), hit.item, wanted.with_values));
   }
   return response;
 }
 
-IndexesResponse IndexesResponse::of(const IndexList& list, const Wanted&) {
+IndexesResponse IndexesResponse::of(const IndexList& list, const ResponseOptions&) {
   IndexesResponse response;
   for (const IndexList::Index& index : list.indexes) {
     // Building a unique index fails if two keys have the same value. `cursor` is then the

@@ -19,12 +19,12 @@ namespace quorate::kv {
 inline constexpr Rule kUnlessEmpty = {.omit_default = true};
 
 // The request's parameters that are needed to turn the state machine's result into a response.
-struct Wanted {
+struct ResponseOptions {
   bool with_values = true;
   std::vector<std::string> keys = {};
 };
 
-struct ShownItem {
+struct ResponseItem {
   static constexpr Rule kKey = {.example = R"("greeting")", .omit_default = true};
   static constexpr Rule kValue = {.example = R"("hello")"};
   std::string_view key = {};
@@ -39,7 +39,7 @@ struct ShownItem {
   bool has_value = true;
   bool is_null = false;
 
-  [[nodiscard]] static ShownItem of(std::string_view key, const Item& item, bool with_value);
+  [[nodiscard]] static ResponseItem of(std::string_view key, const Item& item, bool with_value);
   static void fields(auto& self, auto& io) {
     io("key", self.key, kKey);
     io("type", self.type, kUnlessEmpty);
@@ -53,14 +53,14 @@ struct ShownItem {
     io("bytes", self.bytes);
     io("expires_at", self.expires, kExpiry);
   }
-  bool operator==(const ShownItem&) const = default;
+  bool operator==(const ResponseItem&) const = default;
 };
 
 struct PutResponse {
   uint64_t version = 0;
   Revision revision = {};
-  ShownItem previous = {};
-  [[nodiscard]] static PutResponse of(const Written& written, const Wanted&);
+  ResponseItem previous = {};
+  [[nodiscard]] static PutResponse of(const PutResult& written, const ResponseOptions&);
   static void fields(auto& self, auto& io) {
     io("version", self.version);
     io("revision", self.revision);
@@ -72,7 +72,7 @@ struct SizeResponse {
   uint64_t version = 0;
   uint64_t bytes = 0;
   Revision revision = {};
-  [[nodiscard]] static SizeResponse of(const Written& written, const Wanted&) {
+  [[nodiscard]] static SizeResponse of(const PutResult& written, const ResponseOptions&) {
     return {written.version, written.value_bytes, written.revision};
   }
   static void fields(auto& self, auto& io) {
@@ -85,8 +85,8 @@ struct SizeResponse {
 struct DeleteResponse {
   uint64_t count = 0;
   Revision revision = {};
-  ShownItem previous = {};
-  [[nodiscard]] static DeleteResponse of(const Removed& removed, const Wanted&);
+  ResponseItem previous = {};
+  [[nodiscard]] static DeleteResponse of(const DeleteResult& removed, const ResponseOptions&);
   static void fields(auto& self, auto& io) {
     io("count", self.count);
     io("revision", self.revision);
@@ -98,7 +98,7 @@ struct DeleteResponse {
 // Raft groups, and each group numbers its revisions separately.
 struct CountResponse {
   uint64_t count = 0;
-  [[nodiscard]] static CountResponse of(const auto& answer, const Wanted&) {
+  [[nodiscard]] static CountResponse of(const auto& answer, const ResponseOptions&) {
     return {answer.count};
   }
   static void fields(auto& self, auto& io) { io("count", self.count); }
@@ -107,7 +107,7 @@ struct CountResponse {
 struct RangeResponse {
   uint64_t count = 0;
   bool more = false;
-  [[nodiscard]] static RangeResponse of(const Removed& removed, const Wanted&) {
+  [[nodiscard]] static RangeResponse of(const DeleteResult& removed, const ResponseOptions&) {
     return {removed.count, removed.more};
   }
   static void fields(auto& self, auto& io) {
@@ -118,24 +118,24 @@ struct RangeResponse {
 
 struct ChangedResponse {
   bool changed = false;
-  [[nodiscard]] static ChangedResponse of(const Settled& settled, const Wanted&) {
+  [[nodiscard]] static ChangedResponse of(const AdminResult& settled, const ResponseOptions&) {
     return {settled.steps > 0};
   }
   static void fields(auto& self, auto& io) { io("changed", self.changed); }
 };
 
 struct ItemsResponse {
-  std::vector<ShownItem> items = {};
-  [[nodiscard]] static ItemsResponse of(const Items& found, const Wanted& wanted);
+  std::vector<ResponseItem> items = {};
+  [[nodiscard]] static ItemsResponse of(const GetManyResult& found, const ResponseOptions& wanted);
   static void fields(auto& self, auto& io) { io("items", self.items); }
 };
 
 struct PageResponse {
   static constexpr Rule kResume = {.example = R"("greeting")", .omit_default = true};
-  std::vector<ShownItem> items = {};
+  std::vector<ResponseItem> items = {};
   std::string_view resume = {};
-  [[nodiscard]] static PageResponse of(const Page& page, const Wanted& wanted);
-  [[nodiscard]] static PageResponse of(const Hits& page, const Wanted& wanted);
+  [[nodiscard]] static PageResponse of(const ScanPage& page, const ResponseOptions& wanted);
+  [[nodiscard]] static PageResponse of(const FindResult& page, const ResponseOptions& wanted);
   static void fields(auto& self, auto& io) {
     io("items", self.items);
     io("resume", self.resume, kResume);
@@ -163,7 +163,7 @@ struct IndexesResponse {
     bool operator==(const Index&) const = default;
   };
   std::vector<Index> indexes = {};
-  [[nodiscard]] static IndexesResponse of(const IndexList& list, const Wanted&);
+  [[nodiscard]] static IndexesResponse of(const IndexList& list, const ResponseOptions&);
   static void fields(auto& self, auto& io) { io("indexes", self.indexes); }
 };
 
@@ -178,8 +178,8 @@ template <class V>
 using ResponseOf = typename ResponseType<V>::type;
 
 template <class V>
-[[nodiscard]] Wanted wanted_by(const V& verb) {
-  Wanted wanted;
+[[nodiscard]] ResponseOptions wanted_by(const V& verb) {
+  ResponseOptions wanted;
   if constexpr (requires { verb.with_values; }) {
     wanted.with_values = verb.with_values;
   }
@@ -192,7 +192,8 @@ template <class V>
 // Builds the response for a client. `answer` and `wanted` must outlive the response, which points
 // into them.
 template <class V>
-[[nodiscard]] ResponseOf<V> response_of(const typename V::Answer& answer, const Wanted& wanted) {
+[[nodiscard]] ResponseOf<V> response_of(const typename V::Answer& answer,
+                                        const ResponseOptions& wanted) {
   if constexpr (std::same_as<ResponseOf<V>, typename V::Answer>) {
     return answer;
   } else {

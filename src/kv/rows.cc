@@ -28,7 +28,7 @@ constexpr uint64_t kCountLogFactor = 10;
 constexpr uint32_t kTicksPerMinute = 15'000;
 constexpr size_t kMetaKindAt = 2 + sizeof(uint32_t);
 
-bool parse_unacked_pop(std::string_view record, Rows::UnackedPop& unacked) {
+bool parse_unacked_pop(std::string_view record, RedisRows::UnackedPop& unacked) {
   Reader reader(record);
   unacked = {reader.stamp(), reader.id<KeyspaceId>(), reader.u8(), reader.bytes(), reader.rest()};
   return reader.ok() && unacked.end != Stamp::never() &&
@@ -50,7 +50,7 @@ bool is_subscription(std::string_view table_key) {
 
 }  // namespace
 
-void Rows::put(const Table::Place& place, std::string_view record) {
+void RedisRows::put(const Table::LookupHint& place, std::string_view record) {
   const std::string_view key = place.key();
   const bool is_valid =
       (!place.found() || derive(key, table_.record(place), -1)) && derive(key, record, 1);
@@ -58,13 +58,13 @@ void Rows::put(const Table::Place& place, std::string_view record) {
   table_.put(place, {record, {}});
 }
 
-void Rows::erase(const Table::Place& place) {
+void RedisRows::erase(const Table::LookupHint& place) {
   const bool is_valid = derive(place.key(), table_.record(place), -1);
   ASSERT(is_valid);
   table_.erase(place);
 }
 
-bool Rows::derive(std::string_view key, std::string_view record, int64_t sign) {
+bool RedisRows::derive(std::string_view key, std::string_view record, int64_t sign) {
   if (key.starts_with(kGarbage)) {
     garbage_ += static_cast<uint64_t>(sign);
     return key.size() > 4 && key[2] == redis::kRowMark;
@@ -72,7 +72,7 @@ bool Rows::derive(std::string_view key, std::string_view record, int64_t sign) {
   if (key.front() != redis::kRowMark) {
     if (key == kEvictionGoal) {
       Reader reader(record);
-      const Eviction::Goal goal{reader.varint(), reader.varint(), reader.stamp()};
+      const Eviction::TargetSize goal{reader.varint(), reader.varint(), reader.stamp()};
       eviction_.set_goal(sign > 0 ? std::optional(goal) : std::nullopt);
       return reader.done();
     }
@@ -113,7 +113,7 @@ bool Rows::derive(std::string_view key, std::string_view record, int64_t sign) {
   return true;
 }
 
-void Rows::clear() {
+void RedisRows::clear() {
   garbage_ = 0;
   unacked_pops_.clear();
   listeners_.clear();
@@ -122,23 +122,23 @@ void Rows::clear() {
 
 // ---- garbage ------------------------------------------------------------------------------------
 
-void Rows::drop(const redis::Head& head) {
+void RedisRows::drop(const redis::CollectionHeader& head) {
   if (head.id != 0) {
     drop_prefix(redis::rows_prefix(head.id), kRowsErasedAtOnce);
   }
 }
 
-void Rows::drop_meta_rows(KeyspaceId keyspace) {
+void RedisRows::drop_meta_rows(KeyspaceId keyspace) {
   drop_prefix(redis::meta_rows_prefix(keyspace.value()), 0);
 }
 
-void Rows::drop_prefix(const std::string& prefix, uint64_t at_once) {
+void RedisRows::drop_prefix(const std::string& prefix, uint64_t at_once) {
   if (!erase_rows(prefix, at_once)) {
     put(kGarbage + prefix, {});
   }
 }
 
-bool Rows::erase_rows(std::string_view prefix, uint64_t& left) {
+bool RedisRows::erase_rows(std::string_view prefix, uint64_t& left) {
   for (std::string key;;) {
     const Table::Cursor first = table_.at_or_after(prefix);
     if (!first.valid() || !first.key().starts_with(prefix)) {
@@ -153,7 +153,7 @@ bool Rows::erase_rows(std::string_view prefix, uint64_t& left) {
   }
 }
 
-uint64_t Rows::sweep(uint64_t max) {
+uint64_t RedisRows::sweep(uint64_t max) {
   uint64_t left = max;
   while (garbage_ > 0 && left > 0) {
     const std::string key(table_.at_or_after(kGarbage).key());
@@ -169,7 +169,7 @@ uint64_t Rows::sweep(uint64_t max) {
 
 // ---- unacknowledged pops and listeners ----------------------------------------------------------
 
-void Rows::add_unacked_pop(const UnackedPop& unacked) {
+void RedisRows::add_unacked_pop(const UnackedPop& unacked) {
   std::string record;
   Writer writer(record);
   writer.stamp(unacked.end);
@@ -183,7 +183,8 @@ void Rows::add_unacked_pop(const UnackedPop& unacked) {
 // Each connection's latest blocking pop is recorded, so that its element can be put back if the
 // client never receives it. This erases that record. The pop ids are compared, so that a late call
 // cannot erase the record of a newer pop.
-bool Rows::remove_unacked_pop(std::string_view pop_id, std::string& record, UnackedPop& unacked) {
+bool RedisRows::remove_unacked_pop(std::string_view pop_id, std::string& record,
+                                   UnackedPop& unacked) {
   const std::string key = unacked_pop_key(pop_id);
   record = table_.find(key).value_or("");
   if (!parse_unacked_pop(record, unacked) || unacked.pop_id != pop_id) {
@@ -193,7 +194,7 @@ bool Rows::remove_unacked_pop(std::string_view pop_id, std::string& record, Unac
   return true;
 }
 
-std::vector<std::string_view> Rows::expired_pop_ids(Stamp now) const {
+std::vector<std::string_view> RedisRows::expired_pop_ids(Stamp now) const {
   std::vector<std::string_view> pop_ids;
   (void)unacked_pops_.walk(now, [&](Stamp, std::string_view key) {
     UnackedPop unacked;
@@ -204,7 +205,7 @@ std::vector<std::string_view> Rows::expired_pop_ids(Stamp now) const {
   return pop_ids;
 }
 
-uint64_t Rows::subscriptions_of(uint64_t listener) const {
+uint64_t RedisRows::subscriptions_of(uint64_t listener) const {
   const auto found = listeners_.find(listener);
   if (found == listeners_.end()) {
     return 0;
@@ -212,7 +213,7 @@ uint64_t Rows::subscriptions_of(uint64_t listener) const {
   return found->second.rows.size();
 }
 
-uint64_t Rows::unsubscribe(uint64_t listener) {
+uint64_t RedisRows::unsubscribe(uint64_t listener) {
   const uint64_t count = std::min<uint64_t>(subscriptions_of(listener), limits::kExpireItemsMax);
   for (uint64_t done = 0; done < count; ++done) {
     erase(std::string(*listeners_.at(listener).rows.begin()));
@@ -220,7 +221,7 @@ uint64_t Rows::unsubscribe(uint64_t listener) {
   return count;
 }
 
-void Rows::check_invariants() const {
+void RedisRows::check_invariants() const {
   unacked_pops_.check_invariants();
   std::set<std::string> owned;
   std::set<std::string> with_rows;
@@ -229,7 +230,7 @@ void Rows::check_invariants() const {
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
     const RecordKind kind = parts_of(at.key()).kind;
     if (kind == RecordKind::kKey) {
-      const redis::Head head = head_of(key_record_of(at.record()));
+      const redis::CollectionHeader head = head_of(key_record_of(at.record()));
       const bool is_new = head.id == 0 || owned.insert(redis::rows_prefix(head.id)).second;
       ASSERT(is_new, "a key's collection id is used by another key or marked for deletion");
     } else if (kind == RecordKind::kRow && at.key()[1] != 0) {
@@ -250,7 +251,7 @@ void Rows::check_invariants() const {
 
 // ---- eviction -----------------------------------------------------------------------------------
 
-void Rows::store_goal(const std::optional<Eviction::Goal>& goal) {
+void RedisRows::store_goal(const std::optional<Eviction::TargetSize>& goal) {
   if (goal.has_value()) {
     std::string record;
     Writer writer(record);

@@ -1,19 +1,19 @@
 // SPDX-License-Identifier: Apache-2.0
-// Rows: manages the table records that Redis commands need besides keys. These are the elements of
-// collections ("rows"), the scripts, settings and subscriptions of keyspaces ("meta rows", see
-// redis/store.h), and notes of pending background work ("chores").
+// RedisRows: manages the table records that Redis commands need besides keys. These are the
+// elements of collections ("rows"), the scripts, settings and subscriptions of keyspaces ("meta
+// rows", see redis/store.h), and notes of pending background work ("chores").
 //
 // Eviction: holds the eviction policies of keyspaces, the target size of the table during eviction,
 // and the approximate access times and frequencies of keys.
 //
 // There are three kinds of chores:
-//   Evict keys down to a target size (Eviction::Goal).
+//   Evict keys down to a target size (Eviction::TargetSize).
 //     name:  'e'
 //     value: target varint, ceiling varint, end stamp
 //   Erase "garbage": leftover rows, such as those of a deleted collection.
 //     name:  'g', the common prefix of those rows
 //     value: empty
-//   Undo a blocking pop unless it is acknowledged in time (Rows::UnackedPop).
+//   Undo a blocking pop unless it is acknowledged in time (RedisRows::UnackedPop).
 //     name:  'h', the id of the client's connection
 //     value: deadline stamp, keyspace varint, db u8, pop id bytes, the command that pushes the
 //            element back
@@ -42,15 +42,15 @@ namespace quorate::kv {
 class Eviction {
  public:
   // The size to which eviction must shrink the table. A node that exceeds its memory limit requests
-  // this size with a Shrink command. The goal expires at `end`. Sizes are counted as in
+  // this size with a SetEvictionTarget command. The goal expires at `end`. Sizes are counted as in
   // nominal_bytes() (record.h).
-  struct Goal {
+  struct TargetSize {
     uint64_t target = 0;   // the leader evicts keys while the table is larger
     uint64_t ceiling = 0;  // above this size, writers must wait for the eviction
     Stamp end;
   };
 
-  void set_goal(const std::optional<Goal>& goal) { goal_ = goal; }
+  void set_goal(const std::optional<TargetSize>& goal) { goal_ = goal; }
   void add_policy(KeyspaceId keyspace, std::string_view policy);
   void remove_policy(KeyspaceId keyspace) { policies_.erase(keyspace); }
   void clear() {
@@ -65,7 +65,7 @@ class Eviction {
   }
 
   [[nodiscard]] const std::map<KeyspaceId, std::string>& policies() const { return policies_; }
-  [[nodiscard]] const std::optional<Goal>& goal() const { return goal_; }
+  [[nodiscard]] const std::optional<TargetSize>& goal() const { return goal_; }
   // True if the eviction policy allows evicting from the keyspace. `expiring` is the number of its
   // keys that have a TTL.
   [[nodiscard]] bool may_evict(KeyspaceId keyspace, int64_t expiring) const;
@@ -98,10 +98,10 @@ class Eviction {
   // The logarithmic LFU counters, indexed like used_at_. Empty until an LFU policy is set.
   mutable std::vector<uint8_t> counts_;
   mutable uint64_t draws_ = 0;  // random state for the probabilistic LFU increments
-  std::optional<Goal> goal_;
+  std::optional<TargetSize> goal_;
 };
 
-class Rows {
+class RedisRows {
  public:
   // Records that a blocking pop has taken an element which the client may not have received yet. If
   // the pop is not acknowledged by `end`, the group runs `command` to put the element back.
@@ -117,13 +117,13 @@ class Rows {
     Stamp subscribed_at;                      // a new subscription counts as a heartbeat
   };
 
-  Rows(Table& table, const ChangeLog& log) : table_(table), log_(log) {}
+  RedisRows(Table& table, const ChangeLog& log) : table_(table), log_(log) {}
 
-  void put(const Table::Place& place, std::string_view record);
-  void erase(const Table::Place& place);
+  void put(const Table::LookupHint& place, std::string_view record);
+  void erase(const Table::LookupHint& place);
   // Erases the rows (elements) of a deleted collection. It only erases a few at once, and marks the
   // rest as garbage for sweep().
-  void drop(const redis::Head& head);
+  void drop(const redis::CollectionHeader& head);
   void drop_meta_rows(KeyspaceId keyspace);
   // Erases leftover elements of deleted collections, for at most `max` steps of work: one per
   // element, plus one per 8 KiB. Returns the number of steps taken.
@@ -140,7 +140,7 @@ class Rows {
   [[nodiscard]] uint64_t unsubscribe(uint64_t listener);
   // Stores the size to which key eviction must shrink the table. An empty `goal` erases the stored
   // size.
-  void store_goal(const std::optional<Eviction::Goal>& goal);
+  void store_goal(const std::optional<Eviction::TargetSize>& goal);
   // Keeps the in-memory indexes and counters in sync with the table when a record is added (`sign`
   // is 1) or removed (-1). Returns false if the record is malformed.
   [[nodiscard]] bool derive(std::string_view key, std::string_view record, int64_t sign);
@@ -172,7 +172,7 @@ class Rows {
   uint64_t garbage_ = 0;
   std::map<uint64_t, Listener> listeners_;
   Eviction eviction_;
-  Due unacked_pops_;
+  DeadlineQueue unacked_pops_;
 };
 
 }  // namespace quorate::kv

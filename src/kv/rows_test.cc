@@ -26,7 +26,7 @@ class KvRows : public ::testing::Test {
 
   Table table;
   ChangeLog log;
-  Rows rows{table, log};
+  RedisRows rows{table, log};
 };
 
 TEST_F(KvRows, a_small_collection_is_deleted_at_once_and_a_large_one_incrementally) {
@@ -53,7 +53,7 @@ TEST_F(KvRows, only_the_last_pop_of_a_connection_stays_unacknowledged) {
   EXPECT_TRUE(rows.expired_pop_ids(Stamp::from_micros(19)).empty());
   EXPECT_EQ(rows.expired_pop_ids(Stamp::from_micros(20)), std::vector<std::string_view>{later});
   std::string record;
-  Rows::UnackedPop unacked;
+  RedisRows::UnackedPop unacked;
   EXPECT_FALSE(rows.remove_unacked_pop(first, record, unacked));
   ASSERT_TRUE(rows.remove_unacked_pop(later, record, unacked));
   EXPECT_EQ(unacked.command, "two");

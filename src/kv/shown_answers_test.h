@@ -13,10 +13,10 @@
 
 namespace quorate::kv {
 
-class ShownAnswers {
+class AnswerPrinter {
  public:
   // Expiry times are shown relative to `now`.
-  explicit ShownAnswers(Stamp now) : now_(now) {}
+  explicit AnswerPrinter(Stamp now) : now_(now) {}
 
   // Takes an Answer or a RequestAnswer.
   template <class Variant>
@@ -47,34 +47,34 @@ class ShownAnswers {
   std::string previous(const Item& item) const { return item.found() ? ", was " + show(item) : ""; }
 
   std::string show_one(const Status& status) const { return status.to_string(); }
-  std::string show_one(const Found& found) const { return show(found.item); }
-  std::string show_one(const Written& written) const {
+  std::string show_one(const GetResult& found) const { return show(found.item); }
+  std::string show_one(const PutResult& written) const {
     return "revision " + text(written.revision.value()) + ", version " + text(written.version) +
            ", " + text(written.value_bytes) + " bytes" + previous(written.previous);
   }
-  std::string show_one(const Removed& removed) const {
+  std::string show_one(const DeleteResult& removed) const {
     return "removed " + text(removed.count) + ", revision " + text(removed.revision.value()) +
            (removed.more ? ", more are left" : "") + previous(removed.previous);
   }
-  std::string show_one(const Touched& touched) const {
+  std::string show_one(const TouchResult& touched) const {
     return "touched " + text(touched.count) + ends(touched.expires);
   }
-  std::string show_one(const Counted& counted) const {
+  std::string show_one(const IncrementResult& counted) const {
     return std::to_string(counted.value) + " (revision " + text(counted.revision.value()) +
            ", version " + text(counted.version) + ")";
   }
-  std::string show_one(const Ran& ran) const {
+  std::string show_one(const BatchResult& ran) const {
     std::string shown;
     std::string_view replies = ran.replies;
-    for (redis::Part part; redis::take_part(replies, part);) {
+    for (redis::ReplyElement part; redis::take_part(replies, part);) {
       shown.append(shown.empty() ? "" : " ").append(1, part.kind).append(part.text);
     }
     return shown;
   }
-  std::string show_one(const Stored& stored) const {
+  std::string show_one(const PutManyResult& stored) const {
     return "stored " + text(stored.count) + ", revision " + text(stored.revision.value());
   }
-  std::string show_one(const Items& items) const { return show_items(items.items); }
+  std::string show_one(const GetManyResult& items) const { return show_items(items.items); }
   std::string show_items(const std::vector<Item>& items) const {
     std::string lines;
     for (const Item& item : items) {
@@ -82,13 +82,13 @@ class ShownAnswers {
     }
     return lines;
   }
-  std::string show_one(const Page& page) const {
+  std::string show_one(const ScanPage& page) const {
     return show_items(page.items) +
            (page.resume.empty() ? "end" : "more behind " + std::string(page.resume));
   }
-  std::string show_one(const Hits& hits) const {
+  std::string show_one(const FindResult& hits) const {
     std::string lines;
-    for (const Hit& hit : hits.hits) {
+    for (const IndexHit& hit : hits.hits) {
       lines += std::string(hit.key()) +
                (hit.item.value.empty() ? "" : " = " + std::string(hit.item.value)) + "\n";
     }
@@ -108,14 +108,14 @@ class ShownAnswers {
     }
     return lines + text(list.indexes.size()) + " indexes";
   }
-  std::string show_one(const TxnDone& done) const {
+  std::string show_one(const TxnResult& done) const {
     std::string lines = done.held ? "held\n" : "did not hold\n";
     for (const OpAnswer& answer : done.answers) {
       lines += "  " + std::visit([&](const auto& it) { return show_one(it); }, answer) + "\n";
     }
     return lines;
   }
-  std::string show_one(const Rated& rated) const {
+  std::string show_one(const RateLimitResult& rated) const {
     return (rated.allowed ? "allowed, " : "refused, ") + text(rated.tokens_left) + " left" +
            (rated.allowed ? "" : ", retry after " + seconds(rated.retry_after)) + ", full after " +
            seconds(rated.full_after);
@@ -134,11 +134,11 @@ class ShownAnswers {
     }
     return lines + "through " + text(list.through.value()) + " of " + text(list.revision.value());
   }
-  std::string show_one(const Trailed& trailed) const {
+  std::string show_one(const ChangeFeedPage& trailed) const {
     static const char* const kKinds[] = {"put",    "delete", "expire", "touch",
                                          "settle", "drop",   "index",  "unindex"};
     std::string lines;
-    for (const Trailed::Entry& entry : trailed.entries) {
+    for (const ChangeFeedPage::Entry& entry : trailed.entries) {
       const Change& change = entry.change;
       lines += text(change.revision.value()) + " " + text(entry.keyspace.value()) + " " +
                kKinds[static_cast<int>(change.kind)] + " " + std::string(change.key);
@@ -155,10 +155,12 @@ class ShownAnswers {
            text(usage.history_begin.value()) +
            (usage.saved_bytes == 0 ? "" : ", saved " + text(usage.saved_bytes));
   }
-  std::string show_one(const Settled& settled) const {
+  std::string show_one(const AdminResult& settled) const {
     return settled.steps == 0 ? "as it was" : "done in " + text(settled.steps);
   }
-  std::string show_one(const Expired& expired) const { return "expired " + text(expired.count); }
+  std::string show_one(const ExpireResult& expired) const {
+    return "expired " + text(expired.count);
+  }
 
   const Stamp now_;
 };

@@ -15,9 +15,11 @@ namespace {
 constexpr int64_t kEvictionLagKeys = 100'000;
 constexpr int64_t kEvictionLagBytes = 2 * limits::kRequestBytesMax;
 
-constexpr SpaceRecord kDefaultSpace;
+constexpr KeyspaceRecord kDefaultSpace;
 
-bool is_limited(const SpaceRecord& record) { return record.keys_max > 0 || record.bytes_max > 0; }
+bool is_limited(const KeyspaceRecord& record) {
+  return record.keys_max > 0 || record.bytes_max > 0;
+}
 
 TableKey space_key(KeyspaceId keyspace) { return {keyspace, RecordKind::kSpace, kSpaceName}; }
 
@@ -28,7 +30,7 @@ uint64_t nominal_size(int64_t keys, int64_t bytes) {
 // Returns the size that is charged for a rate limit bucket: its key, plus four 8-byte numbers.
 uint64_t bucket_size(std::string_view table_key) { return table_key.size() + 32; }
 
-Usage usage_of(const Amount& used) {
+Usage usage_of(const UsageDelta& used) {
   Usage usage;
   usage.keys = static_cast<uint64_t>(used.keys);
   usage.bytes = static_cast<uint64_t>(used.bytes);
@@ -43,18 +45,18 @@ Status group_is_full() {
   return Status(Code::kQuotaExceeded, "the group has reached its limit of bytes");
 }
 
-void Spaces::count(KeyspaceId keyspace, const Amount& grown) {
-  Space& space = spaces_[keyspace];
+void KeyspaceTable::count(KeyspaceId keyspace, const UsageDelta& grown) {
+  KeyspaceState& space = spaces_[keyspace];
   space.used.add(grown);
   if (space.used.keys == 0) {
-    ASSERT(space.used == Amount());
+    ASSERT(space.used == UsageDelta());
     if (!space.has_record) {
       spaces_.erase(keyspace);
     }
   }
 }
 
-void Spaces::count_bucket(std::string_view table_key, int64_t sign) {
+void KeyspaceTable::count_bucket(std::string_view table_key, int64_t sign) {
   const KeyspaceId parent = parent_keyspace(parts_of(table_key).keyspace);
   uint64_t& sum = bucket_bytes_[parent];
   sum += static_cast<uint64_t>(sign) * bucket_size(table_key);
@@ -63,7 +65,7 @@ void Spaces::count_bucket(std::string_view table_key, int64_t sign) {
   }
 }
 
-Status Spaces::check_room_for_bucket(std::string_view table_key) const {
+Status KeyspaceTable::check_room_for_bucket(std::string_view table_key) const {
   if (nominal_bytes(table_) > kNominalBytesMax) {
     return group_is_full();
   }
@@ -77,13 +79,13 @@ Status Spaces::check_room_for_bucket(std::string_view table_key) const {
   return Status::success();
 }
 
-void Spaces::put(KeyspaceId keyspace, const SpaceRecord& record) {
+void KeyspaceTable::put(KeyspaceId keyspace, const KeyspaceRecord& record) {
   table_.put(space_key(keyspace).view(), encode_space(record));
   set_record(keyspace, record);
 }
 
-bool Spaces::restore(KeyspaceId keyspace, std::string_view record) {
-  SpaceRecord parsed;
+bool KeyspaceTable::restore(KeyspaceId keyspace, std::string_view record) {
+  KeyspaceRecord parsed;
   const bool is_valid = parse_space(record, parsed) && db_of(keyspace) == 0;
   set_record(keyspace, parsed);
   return is_valid;
@@ -91,8 +93,8 @@ bool Spaces::restore(KeyspaceId keyspace, std::string_view record) {
 
 // Sets a keyspace's settings, and updates has_any_quota_. All keyspaces are scanned only when a
 // quota is removed. A scan on every call would make restoring many keyspaces take quadratic time.
-void Spaces::set_record(KeyspaceId keyspace, const SpaceRecord& record) {
-  Space& space = spaces_[keyspace];
+void KeyspaceTable::set_record(KeyspaceId keyspace, const KeyspaceRecord& record) {
+  KeyspaceState& space = spaces_[keyspace];
   const bool was_limited = is_limited(space.record);
   space.has_record = true;
   space.record = record;
@@ -104,37 +106,38 @@ void Spaces::set_record(KeyspaceId keyspace, const SpaceRecord& record) {
   }
 }
 
-void Spaces::clear() {
+void KeyspaceTable::clear() {
   spaces_.clear();
   bucket_bytes_.clear();
   has_any_quota_ = false;
 }
 
-const SpaceRecord& Spaces::record(KeyspaceId keyspace) const {
+const KeyspaceRecord& KeyspaceTable::record(KeyspaceId keyspace) const {
   const auto found = spaces_.find(parent_keyspace(keyspace));
   return found == spaces_.end() ? kDefaultSpace : found->second.record;
 }
 
-Status Spaces::check_lives(KeyspaceId keyspace) const {
+Status KeyspaceTable::check_lives(KeyspaceId keyspace) const {
   if (!lives(keyspace)) {
     return Status(Reason::kKeyspaceDropped);
   }
   return Status::success();
 }
 
-std::vector<KeyspaceId> Spaces::being_removed() const {
+std::vector<KeyspaceId> KeyspaceTable::being_removed() const {
   std::vector<KeyspaceId> found;
   for (const auto& [keyspace, space] : spaces_) {
-    if (space.record.fate == SpaceRecord::Fate::kIsRemoved) {
+    if (space.record.fate == KeyspaceRecord::DropState::kIsRemoved) {
       found.push_back(keyspace);
     }
   }
   return found;
 }
 
-bool Spaces::has_quota(KeyspaceId keyspace) const { return is_limited(record(keyspace)); }
+bool KeyspaceTable::has_quota(KeyspaceId keyspace) const { return is_limited(record(keyspace)); }
 
-Status Spaces::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, bool has_grown) const {
+Status KeyspaceTable::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes,
+                                 bool has_grown) const {
   const uint64_t grown = bytes > 0 ? static_cast<uint64_t>(bytes) : 0;
   if (!has_grown && grown > 0) {
     if (nominal_bytes(table_) + grown > kNominalBytesMax) {
@@ -148,11 +151,11 @@ Status Spaces::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, boo
   if (found == spaces_.end() || !found->second.has_record) {
     return Status::success();
   }
-  const SpaceRecord& quota = found->second.record;
-  if (quota.fate != SpaceRecord::Fate::kLives) {
+  const KeyspaceRecord& quota = found->second.record;
+  if (quota.fate != KeyspaceRecord::DropState::kLives) {
     return Status(Reason::kKeyspaceDropped);
   }
-  Amount used = against_quota(found->first);
+  UsageDelta used = against_quota(found->first);
   if (!has_grown) {
     used.keys += static_cast<int64_t>(keys);
     used.bytes += static_cast<int64_t>(grown);
@@ -176,9 +179,9 @@ Status Spaces::check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes, boo
   return Status::success();
 }
 
-Amount Spaces::against_quota(KeyspaceId keyspace) const {
+UsageDelta KeyspaceTable::against_quota(KeyspaceId keyspace) const {
   const auto found = spaces_.find(keyspace);
-  Amount sum = found == spaces_.end() ? Amount() : found->second.used;
+  UsageDelta sum = found == spaces_.end() ? UsageDelta() : found->second.used;
   for (auto db = spaces_.lower_bound(keyspace_of(keyspace, 1));
        db != spaces_.end() && db->first <= keyspace_of(keyspace, kExtraDatabases); ++db) {
     sum.add(db->second.used);
@@ -186,25 +189,25 @@ Amount Spaces::against_quota(KeyspaceId keyspace) const {
   return sum;
 }
 
-bool Spaces::is_over_quota(KeyspaceId keyspace, const Amount& used) const {
-  const SpaceRecord& quota = record(keyspace);
+bool KeyspaceTable::is_over_quota(KeyspaceId keyspace, const UsageDelta& used) const {
+  const KeyspaceRecord& quota = record(keyspace);
   return (quota.keys_max > 0 && static_cast<uint64_t>(used.keys) > quota.keys_max) ||
          (quota.bytes_max > 0 && static_cast<uint64_t>(used.bytes) > quota.bytes_max);
 }
 
-uint64_t Spaces::evictable_bytes(KeyspaceId parent) const {
+uint64_t KeyspaceTable::evictable_bytes(KeyspaceId parent) const {
   const auto policy = eviction_.policies().find(parent);
   if (policy == eviction_.policies().end()) {
     return 0;
   }
-  const Amount used = against_quota(parent);
+  const UsageDelta used = against_quota(parent);
   if (policy->second.starts_with("volatile")) {
     return nominal_size(used.expiring, used.expiring_bytes);
   }
   return nominal_size(used.keys, used.bytes - used.saved);
 }
 
-uint64_t Spaces::evictable_bytes() const {
+uint64_t KeyspaceTable::evictable_bytes() const {
   uint64_t bytes = 0;
   for (const auto& [parent, policy] : eviction_.policies()) {
     bytes += evictable_bytes(parent);
@@ -212,7 +215,7 @@ uint64_t Spaces::evictable_bytes() const {
   return bytes;
 }
 
-uint64_t Spaces::key_bytes() const {
+uint64_t KeyspaceTable::key_bytes() const {
   uint64_t bytes = 0;
   for (const auto& [keyspace, space] : spaces_) {
     bytes += nominal_size(space.used.keys, space.used.bytes - space.used.saved);
@@ -220,7 +223,7 @@ uint64_t Spaces::key_bytes() const {
   return bytes;
 }
 
-Usage Spaces::usage(KeyspaceId keyspace) const {
+Usage KeyspaceTable::usage(KeyspaceId keyspace) const {
   const auto found = spaces_.find(keyspace);
   if (found == spaces_.end()) {
     return {};
@@ -231,27 +234,27 @@ Usage Spaces::usage(KeyspaceId keyspace) const {
   return usage;
 }
 
-Usage Spaces::usage() const {
-  Amount sum;
+Usage KeyspaceTable::usage() const {
+  UsageDelta sum;
   for (const auto& [keyspace, space] : spaces_) {
     sum.add(space.used);
   }
   return usage_of(sum);
 }
 
-void Spaces::prefetch() const {
+void KeyspaceTable::prefetch() const {
   if (!spaces_.empty()) {
     fetch_ahead(&*spaces_.begin());
   }
 }
 
-void Spaces::check_invariants(const std::map<KeyspaceId, Amount>& counted) const {
+void KeyspaceTable::check_invariants(const std::map<KeyspaceId, UsageDelta>& counted) const {
   ASSERT(counted.size() == spaces_.size());
   bool has_limited = false;
   for (const auto& [keyspace, space] : spaces_) {
     ASSERT(space.used == counted.at(keyspace));
     ASSERT(space.has_record == table_.find(space_key(keyspace).view()).has_value());
-    ASSERT(record(keyspace).fate != SpaceRecord::Fate::kRemoved || space.used.keys == 0);
+    ASSERT(record(keyspace).fate != KeyspaceRecord::DropState::kRemoved || space.used.keys == 0);
     has_limited = has_limited || is_limited(space.record);
   }
   ASSERT(has_limited == has_any_quota_);

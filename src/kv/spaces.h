@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// Spaces: tracks the keyspaces in one Raft group: their sizes, settings and quotas, and whether
-// they were dropped. Their names are in the catalogue (keyspaces.h).
+// KeyspaceTable: tracks the keyspaces in one Raft group: their sizes, settings and quotas, and
+// whether they were dropped. Their names are in the catalogue (keyspaces.h).
 //
 // Invariants:
-//   1. A keyspace has an entry here if and only if it has keys or stored settings (a SpaceRecord).
-//      All data in this class can be rebuilt from the table.
+//   1. A keyspace has an entry here if and only if it has keys or stored settings (a
+//      KeyspaceRecord). All data in this class can be rebuilt from the table.
 //   2. Redis databases 1 to 15 (SELECT) store no settings. They use their parent keyspace's.
 #pragma once
 
@@ -22,41 +22,41 @@ namespace quorate::kv {
 
 // The usage of a keyspace, or a change of it. `bytes` counts a compressed value with its original
 // size, and `saved` is the number of bytes that compression has saved.
-struct Amount {
+struct UsageDelta {
   int64_t keys = 0;
   int64_t bytes = 0;
   int64_t saved = 0;
   int64_t expiring = 0;        // the number of keys with a TTL
   int64_t expiring_bytes = 0;  // the size of those keys, after compression
-  void add(const Amount& other) {
+  void add(const UsageDelta& other) {
     keys += other.keys;
     bytes += other.bytes;
     saved += other.saved;
     expiring += other.expiring;
     expiring_bytes += other.expiring_bytes;
   }
-  bool operator==(const Amount&) const = default;
+  bool operator==(const UsageDelta&) const = default;
 };
 
 // The error for a write that would exceed the size limit of one Raft group (kNominalBytesMax).
 [[nodiscard]] Status group_is_full();
 
-class Spaces {
+class KeyspaceTable {
  public:
-  Spaces(Table& table, const Eviction& eviction) : table_(table), eviction_(eviction) {}
+  KeyspaceTable(Table& table, const Eviction& eviction) : table_(table), eviction_(eviction) {}
 
-  void count(KeyspaceId keyspace, const Amount& grown);
+  void count(KeyspaceId keyspace, const UsageDelta& grown);
   // Counts the bucket of a rate limit that is added (`sign` is 1) or removed (-1).
   void count_bucket(std::string_view table_key, int64_t sign);
-  void put(KeyspaceId keyspace, const SpaceRecord& record);
+  void put(KeyspaceId keyspace, const KeyspaceRecord& record);
   // Loads a record from a snapshot. Returns false if it is malformed.
   [[nodiscard]] bool restore(KeyspaceId keyspace, std::string_view record);
   void clear();
 
   // Returns the settings of a keyspace, or the defaults (live, no quota) if none are stored.
-  [[nodiscard]] const SpaceRecord& record(KeyspaceId keyspace) const;
+  [[nodiscard]] const KeyspaceRecord& record(KeyspaceId keyspace) const;
   [[nodiscard]] bool lives(KeyspaceId keyspace) const {
-    return record(keyspace).fate == SpaceRecord::Fate::kLives;
+    return record(keyspace).fate == KeyspaceRecord::DropState::kLives;
   }
   // Fails if the keyspace was dropped.
   [[nodiscard]] Status check_lives(KeyspaceId keyspace) const;
@@ -70,12 +70,12 @@ class Spaces {
   [[nodiscard]] Status check_room(KeyspaceId keyspace, uint64_t keys, int64_t bytes,
                                   bool has_grown = false) const;
   // The keys and bytes that count against the quota of a keyspace.
-  [[nodiscard]] Amount against_quota(KeyspaceId keyspace) const;
+  [[nodiscard]] UsageDelta against_quota(KeyspaceId keyspace) const;
   // Checks that the keyspace has room for a new rate limit bucket. The byte quota applies
   // separately to buckets and to keys, because buckets cannot be evicted or flushed to make room
   // for keys.
   [[nodiscard]] Status check_room_for_bucket(std::string_view table_key) const;
-  [[nodiscard]] bool is_over_quota(KeyspaceId keyspace, const Amount& used) const;
+  [[nodiscard]] bool is_over_quota(KeyspaceId keyspace, const UsageDelta& used) const;
   // evictable_bytes() returns the total size of the keys that the eviction policy may remove, in
   // the keyspace `parent` or in all keyspaces. key_bytes() returns the total size of all keys. The
   // sizes include a fixed overhead per key (see nominal_bytes()), but no overhead per collection
@@ -94,20 +94,20 @@ class Spaces {
   void prefetch() const;
   // Checks the tracked usage against `counted`. The caller computes `counted` from the table, for
   // every keyspace that has keys or stored settings.
-  void check_invariants(const std::map<KeyspaceId, Amount>& counted) const;
+  void check_invariants(const std::map<KeyspaceId, UsageDelta>& counted) const;
 
  private:
-  struct Space {
-    Amount used;
-    SpaceRecord record;
+  struct KeyspaceState {
+    UsageDelta used;
+    KeyspaceRecord record;
     bool has_record = false;
   };
 
-  void set_record(KeyspaceId keyspace, const SpaceRecord& record);
+  void set_record(KeyspaceId keyspace, const KeyspaceRecord& record);
 
   Table& table_;
   const Eviction& eviction_;
-  std::map<KeyspaceId, Space> spaces_;
+  std::map<KeyspaceId, KeyspaceState> spaces_;
   std::map<KeyspaceId, uint64_t> bucket_bytes_;  // by parent keyspace
   bool has_any_quota_ = false;
 };

@@ -11,7 +11,7 @@ class KvSpaces : public ::testing::Test {
   static constexpr KeyspaceId kShop{7};
   Table table;
   Eviction eviction;
-  Spaces spaces{table, eviction};
+  KeyspaceTable spaces{table, eviction};
 };
 
 TEST_F(KvSpaces, a_keyspace_without_keys_and_record_is_forgotten) {
@@ -54,7 +54,7 @@ TEST_F(KvSpaces, an_evicting_keyspace_may_exceed_its_quota_but_a_single_value_ma
 }
 
 TEST_F(KvSpaces, a_dropped_keyspace_refuses_writes_also_after_a_restore) {
-  ASSERT_TRUE(spaces.restore(kShop, encode_space({.fate = SpaceRecord::Fate::kIsRemoved})));
+  ASSERT_TRUE(spaces.restore(kShop, encode_space({.fate = KeyspaceRecord::DropState::kIsRemoved})));
   EXPECT_EQ(spaces.check_room(kShop, 0, 0).code(), Code::kNotFound);
   EXPECT_EQ(spaces.being_removed(), std::vector{kShop});
   EXPECT_FALSE(spaces.restore(KeyspaceId(8), "x"));

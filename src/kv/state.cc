@@ -29,15 +29,16 @@ uint64_t scaled(uint64_t value, uint64_t part, uint64_t whole) {
 State::State(const Options& options)
     : table_(redis::kRowMark),
       log_(options.history_bytes_max),
-      redis_(std::make_unique<RedisPart>(
-          keys_, log_, rows_, undo_, RedisPart::Options{options.make_interpreter, options.budget})),
+      redis_(std::make_unique<RedisExecutor>(
+          keys_, log_, rows_, undo_,
+          RedisExecutor::Options{options.make_interpreter, options.budget})),
       cleanup_items_(options.cleanup_items) {}
 
 State::~State() = default;
 
 Result<Command> State::decode_command(std::string_view bytes) {
   Result<kv::Command> command = kv::decode_command(bytes);
-  if (const Run* const run = command.ok() ? run_of(*command) : nullptr) {
+  if (const RedisBatch* const run = command.ok() ? run_of(*command) : nullptr) {
     if (Status status = run->check_known(); !status.ok()) {
       command = std::move(status);
     }
@@ -65,7 +66,7 @@ Answer State::run(const V& command, const ApplyContext& context) {
     return std::visit([&](const auto& op) { return run(op, context); }, command.op);
   } else if constexpr (std::is_same_v<V, RateLimit>) {
     return take_tokens(keys_, command, context.at);
-  } else if constexpr (std::is_same_v<V, Run> || std::is_same_v<V, Release>) {
+  } else if constexpr (std::is_same_v<V, RedisBatch> || std::is_same_v<V, AcknowledgePops>) {
     // work() must count only work that blocks the event loop. These commands can yield to the loop,
     // so their work is added to paused_work_, which work() leaves out.
     const uint64_t work = table_.work();
@@ -96,7 +97,7 @@ bool State::apply_quickly(std::string_view bytes, const ApplyContext& context,
   if (!decode(bytes, put)) {
     return false;
   }
-  Written written;
+  PutResult written;
   const Status refusal =
       begin(context) ? key_commands_.put(put, context, written) : Status(Reason::kOverloaded);
   if (answer != nullptr) {
@@ -112,10 +113,10 @@ bool State::apply_quickly(std::string_view bytes, const ApplyContext& context,
 Answer State::query(const Query& query, Stamp now) const {
   queries_.begin();
   const auto answer = [&]<class V>(const V& fields) -> Answer {
-    if constexpr (std::is_same_v<V, Run>) {
+    if constexpr (std::is_same_v<V, RedisBatch>) {
       return redis_->run_query(fields, now);
-    } else if constexpr (std::is_same_v<V, Listen>) {
-      return Settled{rows_.subscriptions_of(fields.listener)};
+    } else if constexpr (std::is_same_v<V, RenewSubscriptions>) {
+      return AdminResult{rows_.subscriptions_of(fields.listener)};
     } else {
       return queries_.answer(fields, now);
     }
@@ -125,12 +126,14 @@ Answer State::query(const Query& query, Stamp now) const {
 
 // ---- Redis --------------------------------------------------------------------------------------
 
-redis::Outcome State::read(const Run& run, redis::Arguments words, Stamp now, redis::Reply& reply,
-                           redis::Lookups& lookups) const {
+redis::Outcome State::read(const RedisBatch& run, redis::Arguments words, Stamp now,
+                           redis::Reply& reply, redis::LookupCounters& lookups) const {
   return redis_->read(run, words, now, reply, lookups);
 }
 
-Effort State::effort_of(std::string_view command) { return RedisPart::effort_of(command); }
+ExecutionMode State::effort_of(std::string_view command) {
+  return RedisExecutor::effort_of(command);
+}
 
 void State::begin_speculation() { redis_->begin_speculation(); }
 
@@ -143,7 +146,7 @@ void State::speculate(std::string_view command, const ApplyContext& context,
 void State::end_speculation(Yielder* yielder) { redis_->end_speculation(yielder); }
 
 void State::subjects(const Query& query, std::vector<std::string>& out) const {
-  if (const auto* const listen = std::get_if<Listen>(&query)) {
+  if (const auto* const listen = std::get_if<RenewSubscriptions>(&query)) {
     if (rows_.subscriptions_of(listen->listener) > 0) {
       out.push_back(std::to_string(listen->listener));
     }
@@ -175,13 +178,13 @@ Stamp State::next_due() const {
 //
 //   - Eviction may delay expiry by up to kExpiryDelayMax.
 //   - Half of the calls try other work first. The microseconds of `now` serve as the coin flip.
-DueStep State::due_step(Stamp now, const Heard& heard) const {
+ExpiryStep State::due_step(Stamp now, const HeartbeatView& heard) const {
   constexpr Duration kExpiryDelayMax = Duration::millis(50);
   const Stamp expiry = keys_.next_expiry();
-  DueStep step;
+  ExpiryStep step;
   const int64_t turn = now.micros() % 8;
   if (turn == 7 && rows_.has_garbage()) {
-    kv::encode(kv::Command(Sweep{cleanup_items_}), step.command);
+    kv::encode(kv::Command(SweepDeleted{cleanup_items_}), step.command);
   } else if (turn == 6 && keyspace_commands_.has_work()) {
     kv::encode(kv::Command(Cleanup{cleanup_items_}), step.command);
   } else if (turn >= 4 || expiry > now ||
@@ -201,12 +204,12 @@ DueStep State::due_step(Stamp now, const Heard& heard) const {
 }
 
 std::string State::due_command(Stamp now) const {
-  class Nobody final : public Heard {
+  class NoHeartbeats final : public HeartbeatView {
     [[nodiscard]] Duration silence_of(ServiceId, std::string_view) const override {
       return kListenerSilenceMax;
     }
   };
-  std::string bytes = due_step(now, Nobody()).command;
+  std::string bytes = due_step(now, NoHeartbeats()).command;
   if (bytes.empty()) {
     kv::encode(kv::Command(ExpireDue{now, limits::kExpireItemsMax}), bytes);
   }
@@ -283,7 +286,7 @@ size_t State::memory_bytes() const {
 // Returns the memory usage. The change history and the Pub/Sub history each count as at most
 // kKvHistoryBytesMax. Each evicted key is recorded as a change, so a large eviction can briefly
 // push a history above that size, and counting the excess would trigger further evictions.
-State::Memory State::memory() const {
+State::MemoryStats State::memory() const {
   const uint64_t records = record_memory_bytes();
   const uint64_t evictable = spaces_.evictable_bytes();
   return {.used_bytes = records + rows_.memory_bytes() +
@@ -294,7 +297,7 @@ State::Memory State::memory() const {
           .expired_keys = keys_.expired_keys()};
 }
 
-Shrink State::shrink_by(uint64_t bytes) const {
+SetEvictionTarget State::shrink_by(uint64_t bytes) const {
   const uint64_t nominal = nominal_bytes(table_);
   return {nominal - std::min(nominal, scaled(bytes, nominal, record_memory_bytes()))};
 }

@@ -6,11 +6,11 @@
 // dispatches each command or query to one of them. A component only depends on those listed below
 // it:
 //
-//   KeyCommands  KeyspaceCommands  KeyQueries  RedisPart   execute commands and queries
-//   Undo                                                   rolls changes back
+//   KeyCommands  KeyspaceCommands  KeyQueries  RedisExecutor   execute commands and queries
+//   UndoLog                                                   rolls changes back
 //   Keys                                                   changes and expires keys
-//   Spaces  SecondaryIndexes                               sizes and quotas; indexes
-//   Rows                                                   collection elements, subscriptions
+//   KeyspaceTable  SecondaryIndexes                               sizes and quotas; indexes
+//   RedisRows                                                   collection elements, subscriptions
 //   Table  ChangeLog                                       records; revision and history
 //
 // Invariants:
@@ -45,7 +45,7 @@
 
 namespace quorate::kv {
 
-class RedisPart;
+class RedisExecutor;
 
 class State : public MachineVerbs<Command, Query, Answer>, private Table::RestoreObserver {
  public:
@@ -57,7 +57,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     // The factory for the Lua interpreter. It is called when this replica first runs a script as
     // the leader. Without a factory, scripts are rejected.
     std::unique_ptr<redis::Interpreter> (*make_interpreter)() = nullptr;
-    redis::Budget budget = {};  // must be the same on all replicas
+    redis::WorkBudget budget = {};  // must be the same on all replicas
   };
   State() : State(Options{}) {}
   explicit State(const Options& options);
@@ -69,12 +69,13 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // REQUIRES: the command passed check(). The answer's views are valid until the next apply().
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
   // A fast path for Put, the most frequent command: decodes it, applies it and encodes the answer.
-  // Returns false, and does nothing, for any other command. See the concept `Quick` in registry.h.
+  // Returns false, and does nothing, for any other command. See the concept `HasFastPath` in
+  // registry.h.
   [[nodiscard]] bool apply_quickly(std::string_view bytes, const ApplyContext& context,
                                    std::string* answer);
   // The hooks for speculative execution and prefetching. They are documented in the interface
-  // Hosted (state/machine.h).
-  [[nodiscard]] static Effort effort_of(std::string_view command);
+  // AnyMachine (state/machine.h).
+  [[nodiscard]] static ExecutionMode effort_of(std::string_view command);
   void begin_speculation();
   void speculate(std::string_view command, const ApplyContext& context, SpeculationResult& result);
   void end_speculation(Yielder* yielder);
@@ -98,13 +99,13 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   }
   // Runs one Redis command as a read, using the keyspace and rights in `run`. If the outcome is
   // kDone, the command's keyspace hits and misses are added to `lookups`.
-  [[nodiscard]] redis::Outcome read(const Run& run, redis::Arguments words, Stamp now,
-                                    redis::Reply& reply, redis::Lookups& lookups) const;
+  [[nodiscard]] redis::Outcome read(const RedisBatch& run, redis::Arguments words, Stamp now,
+                                    redis::Reply& reply, redis::LookupCounters& lookups) const;
 
   [[nodiscard]] Revision revision() const { return log_.revision(); }
   [[nodiscard]] const Table& table() const { return table_; }
-  [[nodiscard]] const History& history() const { return log_.history(); }
-  [[nodiscard]] const History& messages() const { return log_.messages(); }
+  [[nodiscard]] const ChangeHistory& history() const { return log_.history(); }
+  [[nodiscard]] const ChangeHistory& messages() const { return log_.messages(); }
   // The usage of one keyspace, as in the answer to Stats but without the group's revisions.
   [[nodiscard]] Usage usage(KeyspaceId keyspace) const { return spaces_.usage(keyspace); }
   // The number of keys and bytes in all keyspaces.
@@ -115,7 +116,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Returns the time at which background work is next due. It is capped at the year 2262, so that
   // the time until then fits into a Duration.
   [[nodiscard]] Stamp next_due() const;
-  [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard) const;
+  [[nodiscard]] ExpiryStep due_step(Stamp now, const HeartbeatView& heard) const;
   [[nodiscard]] std::string due_command(Stamp now) const;
   // A node process keeps its Pub/Sub subscriptions alive with heartbeats, like a lease. If `query`
   // is such a heartbeat, appends the name of that lease (its "subject": the id of the process) to
@@ -141,7 +142,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] uint64_t work() const { return table_.work() - paused_work_; }
   [[nodiscard]] uint64_t steps() const { return keys_.total_steps(); }
   [[nodiscard]] size_t memory_bytes() const;
-  struct Memory {
+  struct MemoryStats {
     // The part of memory_bytes() that counts against the node's limit. It leaves out free blocks
     // and temporary buffers, because evicting keys would not reduce them.
     uint64_t used_bytes = 0;
@@ -149,10 +150,10 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     uint64_t evicted_keys = 0;     // by this replica, since it was created
     uint64_t expired_keys = 0;     // counted in the same way as evicted_keys
   };
-  [[nodiscard]] Memory memory() const;
+  [[nodiscard]] MemoryStats memory() const;
   // Returns a command that makes the group evict enough keys to free about `bytes` of memory on
   // this replica.
-  [[nodiscard]] Shrink shrink_by(uint64_t bytes) const;
+  [[nodiscard]] SetEvictionTarget shrink_by(uint64_t bytes) const;
   [[nodiscard]] bool wants_compaction() const { return keys_.wants_compaction(); }
   void compact() { keys_.compact(); }
 
@@ -172,15 +173,15 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   Table table_;
   ChangeLog log_;
-  Rows rows_{table_, log_};
-  Spaces spaces_{table_, rows_.eviction()};
+  RedisRows rows_{table_, log_};
+  KeyspaceTable spaces_{table_, rows_.eviction()};
   SecondaryIndexes indexes_{table_};
   Keys keys_{table_, log_, rows_, spaces_, indexes_};
-  Undo undo_{table_, log_, keys_};
+  UndoLog undo_{table_, log_, keys_};
   KeyCommands key_commands_{keys_};
   KeyspaceCommands keyspace_commands_{keys_, log_, rows_, spaces_, indexes_};
   KeyQueries queries_{keys_};
-  std::unique_ptr<RedisPart> redis_;
+  std::unique_ptr<RedisExecutor> redis_;
   // work() counts the table lookups and cursor steps that block the event loop. This is the number
   // that it leaves out, because they were made by commands that can yield to the loop.
   uint64_t paused_work_ = 0;

@@ -53,7 +53,7 @@ class KvScript final : public testing::Script {
   }
 
  private:
-  static std::unique_ptr<Hosted> make() {
+  static std::unique_ptr<AnyMachine> make() {
     return host<State>(State::Options{.history_bytes_max = 4'096});
   }
 
@@ -66,16 +66,16 @@ class KvScript final : public testing::Script {
     return decode_answer(answer_);
   }
 
-  // Sends the request as a Run, as the Api does.
+  // Sends the request as a RedisBatch, as the Api does.
   std::string apply(const Line& line, const Request& request) {
     if (const Status status = check(request); !status.ok()) {
       return status.to_string();
     }
-    const Operations operations(request);
+    const RedisTranslator operations(request);
     const Answer answer = apply(line, Command(operations.run()));
-    const Ran* const ran = std::get_if<Ran>(&answer);
+    const BatchResult* const ran = std::get_if<BatchResult>(&answer);
     return ran == nullptr ? shown(answer)
-                          : ShownAnswers(now_).text_of(operations.decoder().decode(*ran));
+                          : AnswerPrinter(now_).text_of(operations.decoder().decode(*ran));
   }
 
   // Applies due commands as the leader does, until none is left.
@@ -86,10 +86,10 @@ class KvScript final : public testing::Script {
       answer_.clear();
       machine_->apply(machine_->due_command(now_), {now_, ++index_}, &answer_);
       const Answer said = decode_answer(answer_);
-      if (const auto* expired = std::get_if<Expired>(&said)) {
+      if (const auto* expired = std::get_if<ExpireResult>(&said)) {
         count += expired->count;
       } else {
-        steps += std::get<Settled>(said).steps;
+        steps += std::get<AdminResult>(said).steps;
       }
     }
     machine_->check_invariants();
@@ -105,14 +105,14 @@ class KvScript final : public testing::Script {
   static bool has_word(const Line& line, std::string_view word) {
     return std::find(line.args.begin(), line.args.end(), word) != line.args.end();
   }
-  static Lifetime lifetime_of(const Line& line, Lifetime otherwise) {
+  static Expiration lifetime_of(const Line& line, Expiration otherwise) {
     if (line.has("ttl")) {
-      return {Lifetime::Kind::kFor, testing::parse_duration_micros(line.option("ttl"))};
+      return {Expiration::Kind::kFor, testing::parse_duration_micros(line.option("ttl"))};
     }
     if (line.has("until")) {
-      return {Lifetime::Kind::kUntil, testing::parse_duration_micros(line.option("until"))};
+      return {Expiration::Kind::kUntil, testing::parse_duration_micros(line.option("until"))};
     }
-    return has_word(line, "keep") ? Lifetime::keep() : otherwise;
+    return has_word(line, "keep") ? Expiration::keep() : otherwise;
   }
   static Condition condition_of(const Line& line) {
     if (line.has("version")) {
@@ -158,17 +158,17 @@ class KvScript final : public testing::Script {
       return Delete{space, line.arg(0), condition_of(line), has_word(line, "previous")};
     }
     if (line.verb == "touch" || line.verb == "persist") {
-      static const std::map<std::string, Touch::When> kWhens = {
-          {"", Touch::When::kAlways},
-          {"forever", Touch::When::kIfForever},
-          {"ending", Touch::When::kIfEnding},
-          {"later", Touch::When::kIfLater},
-          {"sooner", Touch::When::kIfSooner}};
+      static const std::map<std::string, Touch::TtlCondition> kWhens = {
+          {"", Touch::TtlCondition::kAlways},
+          {"forever", Touch::TtlCondition::kIfForever},
+          {"ending", Touch::TtlCondition::kIfEnding},
+          {"later", Touch::TtlCondition::kIfLater},
+          {"sooner", Touch::TtlCondition::kIfSooner}};
       return Touch{space, line.arg(0), lifetime_of(line, {}), kWhens.at(line.option("if", ""))};
     }
     if (line.verb == "incr") {
       return Increment{space, line.arg(0), signed_option(line, "by", 1),
-                       lifetime_of(line, Lifetime::keep())};
+                       lifetime_of(line, Expiration::keep())};
     }
     if (line.verb == "append") {
       return Append{space, line.arg(0), line.arg(1)};
@@ -212,7 +212,7 @@ class KvScript final : public testing::Script {
     if (line.verb == "redis") {
       commands_.clear();
       redis::append_command(keys_of(line), commands_);
-      return kv::Run{.keyspace = space, .commands = commands_};
+      return kv::RedisBatch{.keyspace = space, .commands = commands_};
     }
     if (line.verb == "put_many") {
       PutMany command{space, line.option("if", "") == "absent", {}};
@@ -295,18 +295,18 @@ class KvScript final : public testing::Script {
   }
 
   static Compare make_compare(const Line& line) {
-    static const std::map<std::string, Compare::What> kWhats = {
-        {"version", Compare::What::kVersion},
-        {"created", Compare::What::kCreated},
-        {"modified", Compare::What::kModified},
-        {"value", Compare::What::kValue}};
+    static const std::map<std::string, Compare::Property> kWhats = {
+        {"version", Compare::Property::kVersion},
+        {"created", Compare::Property::kCreated},
+        {"modified", Compare::Property::kModified},
+        {"value", Compare::Property::kValue}};
     static const std::map<std::string, Compare::Relation> kRelations = {
         {"=", Compare::Relation::kEqual},
         {"!=", Compare::Relation::kNotEqual},
         {"<", Compare::Relation::kLess},
         {">", Compare::Relation::kGreater}};
     Compare compare{line.arg(0), kWhats.at(line.verb), kRelations.at(line.arg(1))};
-    if (compare.what == Compare::What::kValue) {
+    if (compare.what == Compare::Property::kValue) {
       compare.value = line.arg(2);
     } else {
       compare.number = line.arg_number(2);
@@ -336,8 +336,8 @@ class KvScript final : public testing::Script {
                      line.option_number("bytes", 0)};
     }
     if (line.verb == "trail") {
-      return Trail{Revision(line.option_number("after", 0)), line.option_number("limit", 0),
-                   line.option_number("bytes", 0)};
+      return ReadChangeFeed{Revision(line.option_number("after", 0)),
+                            line.option_number("limit", 0), line.option_number("bytes", 0)};
     }
     if (line.verb == "stats") {
       return Stats{space};
@@ -386,13 +386,13 @@ class KvScript final : public testing::Script {
 
   // Remembers where a page ends, because the next line may continue from there.
   std::string shown(const Answer& answer) {
-    if (const auto* const hits = std::get_if<Hits>(&answer)) {
+    if (const auto* const hits = std::get_if<FindResult>(&answer)) {
       find_resume_ = hits->resume;
     }
-    return ShownAnswers(now_).text_of(answer);
+    return AnswerPrinter(now_).text_of(answer);
   }
 
-  std::unique_ptr<Hosted> machine_;
+  std::unique_ptr<AnyMachine> machine_;
   Stamp now_ = Stamp::from_millis(1'000'000);
   Index index_;
   std::string answer_;

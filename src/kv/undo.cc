@@ -14,12 +14,12 @@ constexpr size_t kUndoBytesPerStep = 256;
 
 }  // namespace
 
-void Undo::begin() {
+void UndoLog::begin() {
   table_.set_journal(&journal_);
   marks_.push_back({journal_.size(), log_.mark()});
 }
 
-void Undo::end() {
+void UndoLog::end() {
   marks_.pop_back();
   if (marks_.empty()) {
     table_.set_journal(nullptr);
@@ -27,12 +27,12 @@ void Undo::end() {
   }
 }
 
-void Undo::undo(Yielder* yielder) {
-  const Mark mark = marks_.back();
+void UndoLog::undo(Yielder* yielder) {
+  const Savepoint mark = marks_.back();
   table_.set_journal(nullptr);  // the rollback itself must not be journaled
   for (size_t steps = 0; journal_.size() > mark.journal; journal_.remove_last()) {
-    const Journal::Old old = journal_.last();
-    const Table::Place place = table_.locate(old.key);
+    const UndoJournal::UndoRecord old = journal_.last();
+    const Table::LookupHint place = table_.locate(old.key);
     std::string_view record;
     if (place.found()) {
       record = table_.record(place);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Undo: rolls back a command, a transaction, or a script that the leader ran before replicating it
-// (speculative execution). It restores four things: the table's records, the in-memory data derived
-// from them, the revision, and the change history.
+// UndoLog: rolls back a command, a transaction, or a script that the leader ran before replicating
+// it (speculative execution). It restores four things: the table's records, the in-memory data
+// derived from them, the revision, and the change history.
 //
 // Keyspace settings and index definitions cannot be rolled back, and must not change after begin().
 //
@@ -18,9 +18,9 @@
 
 namespace quorate::kv {
 
-class Undo {
+class UndoLog {
  public:
-  Undo(Table& table, ChangeLog& log, Keys& keys) : table_(table), log_(log), keys_(keys) {}
+  UndoLog(Table& table, ChangeLog& log, Keys& keys) : table_(table), log_(log), keys_(keys) {}
 
   // begin() sets a savepoint. end() removes the last savepoint and keeps the changes made since
   // then. Savepoints may be nested.
@@ -31,19 +31,19 @@ class Undo {
   void undo(Yielder* yielder);
 
   [[nodiscard]] bool is_idle() const { return marks_.empty() && journal_.size() == 0; }
-  [[nodiscard]] const Journal& journal() const { return journal_; }
+  [[nodiscard]] const UndoJournal& journal() const { return journal_; }
 
  private:
-  struct Mark {
+  struct Savepoint {
     size_t journal;
-    ChangeLog::Mark log;
+    ChangeLog::Savepoint log;
   };
 
   Table& table_;
   ChangeLog& log_;
   Keys& keys_;
-  Journal journal_;
-  std::vector<Mark> marks_;
+  UndoJournal journal_;
+  std::vector<Savepoint> marks_;
 };
 
 }  // namespace quorate::kv

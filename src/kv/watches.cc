@@ -81,7 +81,7 @@ Result<Watches::Positions> parse_cursor(std::string_view text, KeyspaceId keyspa
 
 class Watches::PrefixWatch final : public Watch {
  public:
-  PrefixWatch(Watches& owner, Spec spec, const std::vector<GroupId>& groups,
+  PrefixWatch(Watches& owner, WatchSpec spec, const std::vector<GroupId>& groups,
               const std::shared_ptr<Sink>& sink)
       : Watch(groups, sink),
         api_(owner.api_),
@@ -100,7 +100,7 @@ class Watches::PrefixWatch final : public Watch {
   [[nodiscard]] Instant advance(size_t place, const LocalRead& here, Instant now) override;
 
  private:
-  struct Source {
+  struct GroupPollState {
     bool is_asked = false;  // a query to the leader is in flight
     bool is_dropped = false;
     Instant ask_at = {};
@@ -115,9 +115,9 @@ class Watches::PrefixWatch final : public Watch {
 
   Api& api_;
   WatchLoop& loop_;
-  const Spec spec_;
+  const WatchSpec spec_;
   Sink& sink_;  // the base class owns it
-  std::vector<Source> sources_;
+  std::vector<GroupPollState> sources_;
   size_t starting_;  // groups that have not reported their revision yet
   Status failure_;   // the error that prevents the watch from starting
 };
@@ -137,14 +137,14 @@ std::string Watches::Sink::cursor() const {
   return text;
 }
 
-Result<Watches::Spec> Watches::admit(const Caller* caller, KeyspaceId keyspace,
-                                     std::string_view prefix,
-                                     std::optional<std::string_view> cursor) const {
+Result<Watches::WatchSpec> Watches::admit(const Caller* caller, KeyspaceId keyspace,
+                                          std::string_view prefix,
+                                          std::optional<std::string_view> cursor) const {
   const Changes changes{.keyspace = keyspace, .prefix = prefix};
   RETURN_IF_ERROR(verb::check(changes));
   RETURN_IF_ERROR(kv::permit(caller, changes));
   RETURN_IF_ERROR(loop_.admit());
-  Spec spec{.keyspace = keyspace, .prefix = std::string(prefix)};
+  WatchSpec spec{.keyspace = keyspace, .prefix = std::string(prefix)};
   if (cursor.has_value()) {
     const std::string end = prefix_end(prefix);
     Result<Positions> after =
@@ -155,7 +155,7 @@ Result<Watches::Spec> Watches::admit(const Caller* caller, KeyspaceId keyspace,
   return spec;
 }
 
-uint64_t Watches::start(Spec spec, std::shared_ptr<Sink> sink) {
+uint64_t Watches::start(WatchSpec spec, std::shared_ptr<Sink> sink) {
   const std::string end = prefix_end(spec.prefix);
   const std::vector<GroupId> groups = api_.groups_of(spec.keyspace, {spec.prefix, end});
   sink->keyspace_ = spec.keyspace;
@@ -173,28 +173,29 @@ uint64_t Watches::start(Spec spec, std::shared_ptr<Sink> sink) {
 // Asks a group for its current revision, at which a new watch starts. The read is linearizable, so
 // that revision includes all writes that have already completed. The watch sees all later writes.
 void Watches::PrefixWatch::ask_where(size_t place) {
-  api_.stats_of(sink_.positions_[place].group, {.keyspace = spec_.keyspace}, {},
-                [this, weak = weak_from_this(), place](const Result<Usage>& usage, const Origin&) {
-                  const std::shared_ptr<Watch> held = weak.lock();
-                  if (held == nullptr) {
-                    return;
-                  }
-                  // Only one error is reported for all groups. An invalid cursor (see take_where())
-                  // takes precedence over a failed query, because a retry would not fix it.
-                  const Status taken =
-                      usage.ok() ? take_where(sink_.positions_[place], *usage) : usage.status();
-                  if (!taken.ok() && (usage.ok() || failure_.ok())) {
-                    failure_ = taken;
-                  }
-                  if (--starting_ > 0) {
-                    return;
-                  }
-                  if (!failure_.ok()) {
-                    return loop_.end(*this, failure_);
-                  }
-                  loop_.begin(*this);
-                  sink_.on_start();
-                });
+  api_.stats_of(
+      sink_.positions_[place].group, {.keyspace = spec_.keyspace}, {},
+      [this, weak = weak_from_this(), place](const Result<Usage>& usage, const AnswerOrigin&) {
+        const std::shared_ptr<Watch> held = weak.lock();
+        if (held == nullptr) {
+          return;
+        }
+        // Only one error is reported for all groups. An invalid cursor (see take_where())
+        // takes precedence over a failed query, because a retry would not fix it.
+        const Status taken =
+            usage.ok() ? take_where(sink_.positions_[place], *usage) : usage.status();
+        if (!taken.ok() && (usage.ok() || failure_.ok())) {
+          failure_ = taken;
+        }
+        if (--starting_ > 0) {
+          return;
+        }
+        if (!failure_.ok()) {
+          return loop_.end(*this, failure_);
+        }
+        loop_.begin(*this);
+        sink_.on_start();
+      });
 }
 
 Status Watches::PrefixWatch::take_where(Position& at, const Usage& usage) const {
@@ -272,7 +273,7 @@ void Watches::PrefixWatch::ask_leader(size_t place) {
   set_stale(place, false);
   api_.changes(
       sink_.positions_[place].group, next_page(place), {.mode = kWithNotification},
-      [this, weak = weak_from_this(), place](const Result<ChangeList>& list, const Origin&) {
+      [this, weak = weak_from_this(), place](const Result<ChangeList>& list, const AnswerOrigin&) {
         if (const std::shared_ptr<Watch> held = weak.lock()) {
           take_page(place, list);
         }
@@ -282,7 +283,7 @@ void Watches::PrefixWatch::ask_leader(size_t place) {
 void Watches::PrefixWatch::take_page(size_t place, const Result<ChangeList>& list) {
   sources_[place].is_asked = false;
   loop_.resume(*this, place);
-  if (!list.ok() && row_of(list.status().code()).retry == Retry::kNo) {
+  if (!list.ok() && row_of(list.status().code()).retry == RetrySafety::kNo) {
     loop_.end(*this, list.status());
   } else if (list.ok() && loop_.may_send(*this) && sink_.has_room()) {
     set_stale(place, is_stale(place) || list->through < list->revision);
@@ -314,7 +315,7 @@ void Watches::PrefixWatch::hand_over(size_t place, const ChangeList& list) {
 void Watches::PrefixWatch::note_dropped(size_t place) {
   sources_[place].is_dropped = true;
   if (std::all_of(sources_.begin(), sources_.end(),
-                  [](const Source& source) { return source.is_dropped; })) {
+                  [](const GroupPollState& source) { return source.is_dropped; })) {
     loop_.end(*this, Status(Reason::kKeyspaceDropped));
   }
 }

@@ -40,7 +40,7 @@ class Watches {
     bool operator==(const Position&) const = default;
   };
   using Positions = std::vector<Position>;
-  struct Spec {
+  struct WatchSpec {
     KeyspaceId keyspace = {};
     std::string prefix = {};
     Positions after = {};  // where to resume in each group; empty: start now
@@ -78,11 +78,11 @@ class Watches {
   // Checks a client's request: the prefix, the rights, the number of watches and the cursor. A
   // cursor has one revision per Raft group. If all keys with the prefix live in one group, the
   // cursor may also be a plain revision number.
-  [[nodiscard]] Result<Spec> admit(const Caller* caller, KeyspaceId keyspace,
-                                   std::string_view prefix,
-                                   std::optional<std::string_view> cursor) const;
+  [[nodiscard]] Result<WatchSpec> admit(const Caller* caller, KeyspaceId keyspace,
+                                        std::string_view prefix,
+                                        std::optional<std::string_view> cursor) const;
   // Starts the watch and returns its id. The sink may be called before this returns.
-  uint64_t start(Spec spec, std::shared_ptr<Sink> sink);
+  uint64_t start(WatchSpec spec, std::shared_ptr<Sink> sink);
   [[nodiscard]] WatchLoop& loop() { return loop_; }
 
  private:

@@ -77,15 +77,16 @@ class WatchesTest : public ::testing::TestWithParam<bool> {
  protected:
   WatchesTest() { cluster.reads_here = GetParam(); }
 
-  void put(std::string_view key, std::string_view value, Lifetime lifetime = {}) {
+  void put(std::string_view key, std::string_view value, Expiration lifetime = {}) {
     api.write(Put{.key = key, .value = value, .lifetime = lifetime}, {},
-              [](const Result<Written>& written, const Origin&) {
+              [](const Result<PutResult>& written, const AnswerOrigin&) {
                 ASSERT_TRUE(written.ok()) << written.status().to_string();
               });
   }
   void remove(std::string_view key) {
-    api.write(Delete{.key = key}, {},
-              [](const Result<Removed>& removed, const Origin&) { ASSERT_TRUE(removed.ok()); });
+    api.write(Delete{.key = key}, {}, [](const Result<DeleteResult>& removed, const AnswerOrigin&) {
+      ASSERT_TRUE(removed.ok());
+    });
   }
   std::shared_ptr<Notes> watch(std::string prefix, Positions after = {}) {
     auto notes = std::make_shared<Notes>();
@@ -111,7 +112,7 @@ TEST_P(WatchesTest, changes_arrive_in_order_with_their_previous_values) {
   EXPECT_EQ(notes->positions.size(), 1u) << "a whole tag is one group";
   put("{a}1", "new");
   put("{b}1", "another prefix");
-  put("{a}2", "x", Lifetime::lasting(Duration::seconds(1)));
+  put("{a}2", "x", Expiration::lasting(Duration::seconds(1)));
   remove("{a}1");
   cluster.now = cluster.now + Duration::seconds(2);
   put("{a}2", "y");
@@ -193,7 +194,7 @@ TEST_P(WatchesTest, no_write_ends_a_watch_that_is_up_to_date) {
   const std::string value(limits::kValueBytesMax, 'x');
   const auto notes = std::make_shared<Notes>();
   polled.start({.prefix = "{a}"}, notes);
-  const auto ignore = [](const auto& result, const Origin&) {
+  const auto ignore = [](const auto& result, const AnswerOrigin&) {
     ASSERT_TRUE(result.ok()) << result.status().to_string();
   };
   roomy_api.write(Put{.key = "{a}1", .value = value}, {}, ignore);
@@ -222,8 +223,9 @@ TEST(watches, many_watches_are_served_in_turns_over_several_polls) {
     crowd.push_back(std::make_shared<Notes>());
     polled.start({.prefix = "{a}"}, crowd.back());
   }
-  roomy_api.write(Put{.key = "{a}1", .value = std::string(1'000'000, 'x')}, {},
-                  [](const Result<Written>& written, const Origin&) { ASSERT_TRUE(written.ok()); });
+  roomy_api.write(
+      Put{.key = "{a}1", .value = std::string(1'000'000, 'x')}, {},
+      [](const Result<PutResult>& written, const AnswerOrigin&) { ASSERT_TRUE(written.ok()); });
   const auto served = [&crowd] {
     return std::count_if(crowd.begin(), crowd.end(),
                          [](const auto& notes) { return notes->said.size() == 1; });

@@ -24,20 +24,20 @@ class KvWork : public ::testing::Test {
   Answer apply_with_the_last(const Command& command) {
     return state_.apply(command, {kNow, index_});
   }
-  // These two send a request as a Run, as the Api does.
+  // These two send a request as a RedisBatch, as the Api does.
   Code request(const Request& request) {
     ++index_;
     return request_with_the_last(request);
   }
   Code request_with_the_last(const Request& request) {
-    const Operations operations(request);
+    const RedisTranslator operations(request);
     const Answer answer = apply_with_the_last(operations.run());
-    const Ran* const ran = std::get_if<Ran>(&answer);
+    const BatchResult* const ran = std::get_if<BatchResult>(&answer);
     return ran == nullptr ? code_of(answer) : code_of(operations.decoder().decode(*ran));
   }
   void put(std::string_view key, size_t bytes) {
     const std::string value(bytes, 'v');
-    ASSERT_TRUE(std::holds_alternative<Written>(apply(Put{.key = key, .value = value})));
+    ASSERT_TRUE(std::holds_alternative<PutResult>(apply(Put{.key = key, .value = value})));
   }
   size_t bytes_of(std::string_view key) const { return state_.get({}, key, kNow).value.size(); }
   static Code code_of(const auto& answer) {
@@ -78,7 +78,7 @@ TEST_F(KvWork, a_touch_of_many_large_values_is_undone) {
   for (const std::string_view key : keys) {
     put(key, 8 * kMebibyte);
   }
-  const Lifetime minute = Lifetime::lasting(Duration::seconds(60));
+  const Expiration minute = Expiration::lasting(Duration::seconds(60));
   EXPECT_EQ(request(TouchMany{.lifetime = minute, .keys = keys}), Code::kTooLarge);
   EXPECT_EQ(state_.usage().expiring, 0u);
 }

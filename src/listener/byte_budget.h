@@ -4,9 +4,9 @@
 // that clients have not read yet.
 //
 // Each request has a size limit, but thousands of clients within that limit could still exhaust the
-// memory. So a connection reserves its memory through a ByteShare, and waits or is refused when the
-// budget is used up. A small amount per connection is not counted, so that ordinary requests are
-// served even while others fill the budget. A server thus uses at most
+// memory. So a connection reserves its memory through a ByteReservation, and waits or is refused
+// when the budget is used up. A small amount per connection is not counted, so that ordinary
+// requests are served even while others fill the budget. A server thus uses at most
 //   connections_max * kFreeBytes + bytes_max.
 // A request counts once, although the node copies it on its way into the log.
 //
@@ -37,20 +37,20 @@ class ByteBudget {
   [[nodiscard]] size_t room() const { return bytes_max_ - held_; }
 
  private:
-  friend class ByteShare;
+  friend class ByteReservation;
   const size_t bytes_max_;
   size_t held_ = 0;
 };
 
-class ByteShare {
+class ByteReservation {
  public:
-  explicit ByteShare(std::shared_ptr<ByteBudget> budget) : budget_(std::move(budget)) {}
+  explicit ByteReservation(std::shared_ptr<ByteBudget> budget) : budget_(std::move(budget)) {}
   // Takes over the reservation of `other`. Afterwards `other` has no bytes reserved, but can still
   // be used.
-  ByteShare(ByteShare&& other) noexcept
+  ByteReservation(ByteReservation&& other) noexcept
       : budget_(other.budget_), counted_(std::exchange(other.counted_, 0)) {}
-  ByteShare& operator=(ByteShare&&) = delete;
-  ~ByteShare() { budget_->held_ -= counted_; }
+  ByteReservation& operator=(ByteReservation&&) = delete;
+  ~ByteReservation() { budget_->held_ -= counted_; }
 
   // Sets how many bytes the connection uses. Returns false and changes nothing if there is no room
   // for them.

@@ -10,8 +10,8 @@ constexpr size_t kFree = ByteBudget::kFreeBytes;
 
 TEST(byte_budget, connections_share_the_budget_beyond_a_small_free_allowance) {
   const auto budget = std::make_shared<ByteBudget>(1000);
-  ByteShare first(budget);
-  ByteShare second(budget);
+  ByteReservation first(budget);
+  ByteReservation second(budget);
   EXPECT_TRUE(first.hold(kFree));
   EXPECT_EQ(budget->held(), 0u);
   EXPECT_TRUE(first.hold(kFree + 600));
@@ -26,9 +26,9 @@ TEST(byte_budget, connections_share_the_budget_beyond_a_small_free_allowance) {
 TEST(byte_budget, a_share_releases_its_bytes_exactly_once) {
   const auto budget = std::make_shared<ByteBudget>(1000);
   {
-    ByteShare first(budget);
+    ByteReservation first(budget);
     EXPECT_TRUE(first.hold(kFree + 600));
-    ByteShare second(std::move(first));
+    ByteReservation second(std::move(first));
     EXPECT_TRUE(first.hold(kFree + 300));
     EXPECT_EQ(budget->held(), 900u);
   }

@@ -30,7 +30,7 @@ constexpr size_t kPieceBytesMin = 64;
 
 }  // namespace
 
-std::string& Output::end() {
+std::string& OutputBuffer::end() {
   if (pieces_.size() == writing_ || pieces_.back().shared != nullptr ||
       pieces_.back().own.size() >= kPieceBytes) {
     pieces_.emplace_back().own.reserve(kPieceBytesMin);
@@ -38,7 +38,7 @@ std::string& Output::end() {
   return pieces_.back().own;
 }
 
-void Output::add(std::string&& bytes) {
+void OutputBuffer::add(std::string&& bytes) {
   std::string& last = end();
   if (bytes.size() <= kCopiedBytesMax) {
     last.append(bytes);
@@ -50,24 +50,24 @@ void Output::add(std::string&& bytes) {
   }
 }
 
-void Output::add_shared(std::shared_ptr<const std::string> bytes) {
+void OutputBuffer::add_shared(std::shared_ptr<const std::string> bytes) {
   pieces_.push_back({.shared = std::move(bytes)});
 }
 
-size_t Output::bytes() const {
+size_t OutputBuffer::bytes() const {
   size_t size = 0;
-  for (const Piece& piece : pieces_) {
+  for (const Chunk& piece : pieces_) {
     size += piece.bytes().size();
   }
   return size - offset_;
 }
 
-boost::asio::const_buffer Output::first() const {
+boost::asio::const_buffer OutputBuffer::first() const {
   const std::string& piece = pieces_.front().bytes();
   return {piece.data() + offset_, std::min(piece.size() - offset_, kWriteBytesMax)};
 }
 
-std::vector<boost::asio::const_buffer> Output::begin_write() {
+std::vector<boost::asio::const_buffer> OutputBuffer::begin_write() {
   ASSERT(writing_ == 0, "a write is already in progress");
   std::vector<boost::asio::const_buffer> buffers;
   size_t left = kWriteBytesMax;
@@ -81,7 +81,7 @@ std::vector<boost::asio::const_buffer> Output::begin_write() {
   return buffers;
 }
 
-void Output::sent(size_t size) {
+void OutputBuffer::sent(size_t size) {
   writing_ = 0;
   offset_ += size;
   size_t gone = 0;
@@ -96,7 +96,7 @@ void Output::sent(size_t size) {
   pieces_.erase(pieces_.begin(), pieces_.begin() + static_cast<std::ptrdiff_t>(gone));
 }
 
-void Output::drop() {
+void OutputBuffer::drop() {
   pieces_.resize(writing_);
   if (writing_ == 0) {
     offset_ = 0;
@@ -137,7 +137,7 @@ void Connection::start() {
     self->phase_ = Phase::kOpen;
     self->deadline_ = Instant::never();
     if (is_clear) {
-      self->refuse(Refusal::kTlsExpected);
+      self->refuse(RejectReason::kTlsExpected);
     } else {
       self->on_open();
       self->read();
@@ -148,7 +148,7 @@ void Connection::start() {
 void Connection::reject() {
   if (!stream_->is_encrypted()) {
     phase_ = Phase::kOpen;
-    refuse(Refusal::kTooManyConnections);  // a new socket accepts the error without blocking
+    refuse(RejectReason::kTooManyConnections);  // a new socket accepts the error without blocking
   }
   close();
 }
@@ -251,7 +251,7 @@ void Connection::drop_input() {
 // Makes space for the next read, and keeps the unconsumed input. The buffer only grows as bytes
 // arrive, so a client cannot reserve memory by claiming a large length.
 void Connection::make_room() {
-  const Room room = plan_room();
+  const InputBufferSizes room = plan_room();
   if (input_begin_ == input_end_) {
     input_begin_ = input_end_ = 0;
     if (input_.size() < room.wanted || input_.size() > room.kept_max) {
@@ -287,7 +287,7 @@ void Connection::read() {
   if (awaits_input_memory_) {
     // If earlier requests are in flight, their responses free memory and resume the reading.
     if (!owes_answers()) {
-      refuse(Refusal::kTooMuchInput);
+      refuse(RejectReason::kTooMuchInput);
     }
     return;
   }

@@ -32,7 +32,7 @@
 
 namespace quorate::listener {
 
-// Output: the bytes that a connection has yet to send. They are held in a few buffers, called
+// The bytes that a connection has yet to send. They are held in a few buffers, called
 // pieces.
 //
 //   pieces_  [being written ... | open for more]
@@ -41,10 +41,10 @@ namespace quorate::listener {
 // Short responses are appended to the last piece, so that all responses of one event-loop iteration
 // are sent in one write. A long one becomes a piece of its own and is never copied. While a write
 // is in progress, its pieces neither move nor change.
-class Output {
+class OutputBuffer {
  public:
   // Returns a string to which the caller may append output. The reference is valid until the next
-  // call on this Output.
+  // call on this OutputBuffer.
   [[nodiscard]] std::string& end();
   // Appends `bytes` to the output, and leaves the argument empty. A long string is moved. A short
   // one is copied, so that the argument keeps its capacity for reuse.
@@ -68,13 +68,13 @@ class Output {
   void drop();
 
  private:
-  struct Piece {
+  struct Chunk {
     std::string own = {};
     std::shared_ptr<const std::string> shared = {};  // if set, `own` is empty
     [[nodiscard]] const std::string& bytes() const { return shared != nullptr ? *shared : own; }
   };
 
-  std::vector<Piece> pieces_;  // moving a piece does not move its bytes in memory
+  std::vector<Chunk> pieces_;  // moving a piece does not move its bytes in memory
   size_t writing_ = 0;         // the number of pieces in the current write
   size_t offset_ = 0;
 };
@@ -129,9 +129,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   [[nodiscard]] bool has_room_for(size_t bytes);
 
  protected:
-  enum class Refusal : uint8_t { kTlsExpected, kTooManyConnections, kTooMuchInput };
+  enum class RejectReason : uint8_t { kTlsExpected, kTooManyConnections, kTooMuchInput };
   // The sizes that the protocol wants for the input buffer.
-  struct Room {
+  struct InputBufferSizes {
     size_t wanted;    // the size to which an empty buffer is set
     size_t kept_max;  // an empty buffer that is larger shrinks to `wanted`
     size_t max;       // the buffer does not grow beyond this
@@ -143,7 +143,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // Called once, after the handshake.
   virtual void on_open() {}
   // Responds with an error, and ends the connection with end_requests().
-  virtual void refuse(Refusal why) = 0;
+  virtual void refuse(RejectReason why) = 0;
   // True if the protocol is ready to start another request, whether or not one has arrived.
   [[nodiscard]] virtual bool may_take() const = 0;
   // Consumes the next request, or a part of it, from input(). Returns false if it must wait for
@@ -165,7 +165,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // Called when the server begins to shut down.
   virtual void on_drain() = 0;
   virtual void on_closed() = 0;
-  [[nodiscard]] virtual Room plan_room() = 0;
+  [[nodiscard]] virtual InputBufferSizes plan_room() = 0;
   // The memory that requests use outside the input buffer: in the parser, or while they wait for
   // their responses. It counts against the server's budget for input.
   [[nodiscard]] virtual size_t request_bytes() const = 0;
@@ -179,9 +179,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   [[nodiscard]] bool was_filled() const { return filled_; }
   // Returns the current request's reservation in the server's memory budget for input. The
   // request's bytes count against that budget for as long as the caller keeps the reservation.
-  [[nodiscard]] ByteShare take_input_share() { return std::move(input_share_); }
+  [[nodiscard]] ByteReservation take_input_share() { return std::move(input_share_); }
 
-  [[nodiscard]] Output& output() { return output_; }
+  [[nodiscard]] OutputBuffer& output() { return output_; }
   // Updates this connection's share of the server's output budget, to cover the unsent responses
   // and the estimated size of the responses in progress.
   void count_output() { (void)output_share_.hold(output_bytes() + expected_bytes_); }
@@ -252,9 +252,9 @@ class Connection : public std::enable_shared_from_this<Connection> {
   std::string input_;  // [input_begin_, input_end_) has arrived and is not consumed
   size_t input_begin_ = 0;
   size_t input_end_ = 0;
-  ByteShare input_share_;
-  Output output_;
-  ByteShare output_share_;
+  ByteReservation input_share_;
+  OutputBuffer output_;
+  ByteReservation output_share_;
   uint64_t written_ = 0;
   uint64_t delivered_ = 0;  // the bytes that TCP had acknowledged at the last check
   size_t lingered_bytes_ = 0;

@@ -22,7 +22,7 @@
 
 namespace quorate::listener {
 
-// Sweep: decides which connections of a server are checked next for timeouts.
+// Decides which connections of a server are checked next for timeouts.
 //
 // One timer serves all connections, so that a request needs no timer of its own. Checking thousands
 // of connections at once would delay all clients. So each sweep checks a few, and continues where
@@ -31,7 +31,7 @@ namespace quorate::listener {
 //
 // Invariant: a connection that exists during a whole round is checked in it.
 template <class Key, class Connection>
-class Sweep {
+class TimeoutSweep {
  public:
   using Connections = std::map<Key, std::shared_ptr<Connection>>;
 
@@ -109,11 +109,11 @@ class Connections : public std::enable_shared_from_this<Connections> {
   void forget(const Connection& connection);
 
   // The bytes that all connections have received and sent, without the overhead of TLS.
-  struct Traffic {
+  struct TrafficCounters {
     uint64_t received = 0;
     uint64_t sent = 0;
   };
-  Traffic traffic;
+  TrafficCounters traffic;
 
   // ---- views ----------------------------------------------------------------------------------
   [[nodiscard]] const Limits& limits() const { return limits_; }
@@ -154,7 +154,7 @@ class Connections : public std::enable_shared_from_this<Connections> {
   const std::shared_ptr<ByteBudget> input_;
   const std::shared_ptr<ByteBudget> output_;
   std::vector<std::unique_ptr<Listener>> listeners_;
-  Sweep<uint64_t, Connection> sweep_;
+  TimeoutSweep<uint64_t, Connection> sweep_;
   decltype(sweep_)::Connections connections_;  // by connection id
   uint64_t accepted_ = 0;
   uint64_t refused_ = 0;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Gate: checks a client's credentials and returns a Caller, the client's identity and rights. All
-// protocols use the same Gate.
+// Authenticator: checks a client's credentials and returns a Caller, the client's identity and
+// rights. All protocols use the same Authenticator.
 //
 // If a listener has no gate, access control is off, and its requests carry no Caller.
 #pragma once
@@ -26,7 +26,7 @@ struct Credentials {
   [[nodiscard]] bool none() const { return user.empty() && secret.empty(); }
 };
 
-class Gate {
+class Authenticator {
  public:
   using Admitted = UniqueFunction<void(Result<CallerRef>)>;
   // How often the credentials of an open connection are checked again, because the user may have
@@ -36,7 +36,7 @@ class Gate {
   // rights by filling the queue of password checks.
   static constexpr Duration kRecheckTimeout = Duration::seconds(3);
 
-  virtual ~Gate() = default;
+  virtual ~Authenticator() = default;
 
   // Checks the credentials, and calls `done` with the Caller, or with kUnauthenticated if they are
   // invalid. A token is checked synchronously. A password that was not seen before is checked on

@@ -20,7 +20,7 @@ std::string text_of(const std::vector<boost::asio::const_buffer>& buffers) {
 }
 
 TEST(output, short_responses_share_a_buffer_and_long_ones_are_not_copied) {
-  Output output;
+  OutputBuffer output;
   output.end() += "one ";
   output.add("two");
   EXPECT_TRUE(output.is_single());
@@ -34,7 +34,7 @@ TEST(output, short_responses_share_a_buffer_and_long_ones_are_not_copied) {
 }
 
 TEST(output, a_write_gets_a_bounded_chunk_whose_address_stays_stable) {
-  Output output;
+  OutputBuffer output;
   output.end() = "short";
   const std::vector<boost::asio::const_buffer> small = output.begin_write();
   for (int i = 0; i < 100; ++i) {
@@ -53,7 +53,7 @@ TEST(output, a_write_gets_a_bounded_chunk_whose_address_stays_stable) {
 
 TEST(output, all_bytes_are_sent_once_and_in_order_however_the_writes_are_split) {
   Prng random(testing::seed(1));
-  Output output;
+  OutputBuffer output;
   std::string expected;
   std::string sent;
   for (int step = 0; step < 20'000; ++step) {

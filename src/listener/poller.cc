@@ -49,13 +49,13 @@ Result<std::shared_ptr<Poller>> Poller::open(asio::io_context& loop) {
   return poller;
 }
 
-Poller::Token Poller::add(int descriptor, Watched& watched) {
+Poller::Token Poller::add(int descriptor, Pollable& watched) {
   if (free_.empty()) {
     free_.push_back(static_cast<uint32_t>(places_.size()));
     places_.emplace_back();
   }
   const uint32_t number = free_.back();
-  Place& place = places_[number];
+  PollSlot& place = places_[number];
   const Token token = Token{place.uses} << 32 | number;
   epoll_event event{};
   event.events = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET;
@@ -77,7 +77,7 @@ void Poller::remove(Token token, int descriptor) {
   free_.push_back(number);
 }
 
-Poller::Watched* Poller::find(Token token) const {
+Poller::Pollable* Poller::find(Token token) const {
   const auto number = static_cast<uint32_t>(token);
   if (number >= places_.size() || places_[number].uses != static_cast<uint32_t>(token >> 32)) {
     return nullptr;
@@ -108,7 +108,7 @@ void Poller::serve() {
   while (events_done_ < end) {
     const epoll_event& event = events_[events_done_++];
     // A callback for an earlier event may have closed this event's connection.
-    if (Watched* const watched = find(event.data.u64)) {
+    if (Pollable* const watched = find(event.data.u64)) {
       watched->on_ready(event.events);
     }
   }
@@ -134,7 +134,7 @@ void Poller::again_slowly(Token token) {
 
 void Poller::post_slow_call() {
   asio::post(loop_, [self = shared_from_this()] {
-    if (Watched* const watched = self->find(self->slow_.front())) {
+    if (Pollable* const watched = self->find(self->slow_.front())) {
       watched->on_ready(0);
     }
     self->slow_.pop_front();
@@ -169,11 +169,11 @@ void Poller::run(std::unique_ptr<Batch> batch) {
   }
   size_t left = kClientsAtOnce;
   for (; batch->ended_done < batch->ended.size() && left > 0; --left) {
-    Ended& each = batch->ended[batch->ended_done++];
+    Completion& each = batch->ended[batch->ended_done++];
     each.done(each.error, each.size);
   }
   for (; batch->again_done < batch->again.size() && left > 0; --left) {
-    if (Watched* const watched = find(batch->again[batch->again_done++])) {
+    if (Pollable* const watched = find(batch->again[batch->again_done++])) {
       watched->on_ready(0);
     }
   }
@@ -199,7 +199,7 @@ bool would_block(ssize_t result) { return result < 0 && (errno == EAGAIN || errn
 
 // A stream without TLS. It reads and writes its socket directly, and uses the Poller to wait until
 // the socket is ready.
-class PlainStream final : public Stream, private Poller::Watched {
+class PlainStream final : public Stream, private Poller::Pollable {
  public:
   PlainStream(std::shared_ptr<Poller> poller, tcp::socket socket, std::string peer)
       : poller_(std::move(poller)), peer_(std::move(peer)) {

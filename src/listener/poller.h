@@ -31,14 +31,14 @@ namespace quorate::listener {
 
 class Poller : public std::enable_shared_from_this<Poller> {
  public:
-  class Watched {
+  class Pollable {
    public:
     // `events` has the epoll flags, or is zero if the call results from again(). The object may
     // destroy itself during the call.
     virtual void on_ready(uint32_t events) = 0;
 
    protected:
-    ~Watched() = default;
+    ~Pollable() = default;
   };
   using Token = uint64_t;
 
@@ -48,7 +48,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
   Poller& operator=(const Poller&) = delete;
 
   // Watches for reading, writing and the peer's close, edge-triggered. Returns kNone on failure.
-  [[nodiscard]] Token add(int descriptor, Watched& watched);
+  [[nodiscard]] Token add(int descriptor, Pollable& watched);
   void remove(Token token, int descriptor);
   // Schedules a call of on_ready() with no events, unless the object is removed before then.
   void again(Token token);
@@ -64,7 +64,7 @@ class Poller : public std::enable_shared_from_this<Poller> {
   // The maximum number of events per epoll_wait(). The next call returns the remaining ones.
   static constexpr size_t kEventsMax = 128;
   struct Reactor;
-  struct Ended {
+  struct Completion {
     Stream::Done done;
     IoError error;
     size_t size;
@@ -72,15 +72,15 @@ class Poller : public std::enable_shared_from_this<Poller> {
   // The callbacks that later() and again() have scheduled. One handler on the event loop runs them.
   // That handler owns the batch, so the batch is freed even if the loop is destroyed first.
   struct Batch {
-    std::vector<Ended> ended;
+    std::vector<Completion> ended;
     std::vector<Token> again;
     size_t ended_done = 0;
     size_t again_done = 0;
   };
   // A slot for one watched object. Slots are reused, so `uses` is a generation number, which each
   // Token includes. A late event for an earlier object has an old generation, and is ignored.
-  struct Place {
-    Watched* watched = nullptr;
+  struct PollSlot {
+    Pollable* watched = nullptr;
     uint32_t uses = 0;
   };
 
@@ -92,11 +92,11 @@ class Poller : public std::enable_shared_from_this<Poller> {
   void post(std::unique_ptr<Batch> batch);
   void run(std::unique_ptr<Batch> batch);
   void post_slow_call();
-  [[nodiscard]] Watched* find(Token token) const;
+  [[nodiscard]] Pollable* find(Token token) const;
 
   boost::asio::io_context& loop_;
   std::unique_ptr<Reactor> reactor_;
-  std::vector<Place> places_;
+  std::vector<PollSlot> places_;
   std::vector<uint32_t> free_;
   std::array<epoll_event, kEventsMax> events_;
   size_t events_count_ = 0;

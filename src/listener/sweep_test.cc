@@ -10,7 +10,7 @@ namespace {
 
 constexpr size_t kFew = limits::kConnectionsSweptAtOnce;
 
-using Numbers = Sweep<uint64_t, uint64_t>;
+using Numbers = TimeoutSweep<uint64_t, uint64_t>;
 
 Numbers::Connections connections_of(uint64_t count) {
   Numbers::Connections all;

@@ -12,9 +12,9 @@ namespace quorate::listener {
 
 // A clock that reads its wall time from a variable in the test, so that it agrees with the test's
 // state machines.
-class StampClock final : public env::Clock {
+class FakeClock final : public env::Clock {
  public:
-  explicit StampClock(const Stamp& wall) : wall_(wall) {}
+  explicit FakeClock(const Stamp& wall) : wall_(wall) {}
   [[nodiscard]] Instant now() const override { return monotonic; }
   [[nodiscard]] Stamp wall() const override { return wall_; }
 
@@ -25,7 +25,7 @@ class StampClock final : public env::Clock {
 };
 
 // A timer whose callbacks only run when the test calls fire(), whatever their due time.
-class HandTimer final : public env::Timer {
+class ManualTimer final : public env::Timer {
  public:
   env::TimerId start(Instant, Callback callback) override {
     started_.push_back(std::move(callback));

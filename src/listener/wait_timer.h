@@ -16,11 +16,11 @@ class WaitTimer {
  public:
   // With kYielding, the timer pauses after each poll, to leave time for other work. Watches need
   // that, because each log entry of a busy group may wake thousands of them.
-  enum class Pace : uint8_t { kPrompt, kYielding };
+  enum class PollMode : uint8_t { kPrompt, kYielding };
 
   // The arguments must outlive this object.
   WaitTimer(verb::Polled& polled, const env::Clock& clock, env::Timer& timer,
-            Pace pace = Pace::kPrompt)
+            PollMode pace = PollMode::kPrompt)
       : polled_(polled), clock_(clock), timer_(timer), pace_(pace) {
     polled_.on_wait([this] { arm(); });
   }
@@ -55,7 +55,7 @@ class WaitTimer {
     is_polling_ = true;
     polled_.poll(begin);
     is_polling_ = false;
-    if (pace_ == Pace::kYielding) {
+    if (pace_ == PollMode::kYielding) {
       const Duration took = clock_.now() - begin;
       rested_at_ = begin + took + std::min(took * kPausePerPoll, std::max(kPauseMax, took));
     }
@@ -65,7 +65,7 @@ class WaitTimer {
   verb::Polled& polled_;
   const env::Clock& clock_;
   env::Timer& timer_;
-  const Pace pace_;
+  const PollMode pace_;
   env::TimerId id_ = env::TimerId::kNone;
   Instant at_ = Instant::never();  // when it fires
   Instant rested_at_;

@@ -8,7 +8,7 @@ namespace {
 
 state::Done decoding(Api::Done done) {
   return [done = std::move(done)](const Status& status, std::string_view answer,
-                                  const Origin& origin) mutable {
+                                  const AnswerOrigin& origin) mutable {
     done(status.ok() ? decode_answer(answer) : Answer(status), origin);
   };
 }

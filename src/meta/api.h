@@ -15,7 +15,7 @@ namespace quorate::meta {
 
 class Api {
  public:
-  using Done = UniqueFunction<void(Answer, const Origin&)>;
+  using Done = UniqueFunction<void(Answer, const AnswerOrigin&)>;
 
   // `proposer` must outlive every call.
   explicit Api(Proposer& proposer) : proposer_(proposer) {}

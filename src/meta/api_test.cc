@@ -32,7 +32,7 @@ class OneMachine final : public Proposer {
   Status weather_;
 
  private:
-  std::unique_ptr<Hosted> hosted_ = host<State>();
+  std::unique_ptr<AnyMachine> hosted_ = host<State>();
   uint64_t index_ = 0;
 };
 
@@ -44,7 +44,7 @@ TEST(meta_api, results_command_errors_and_environment_errors_reach_the_caller_un
   bootstrap.nodes.push_back({NodeId(1), {"a:1", "", ""}, kWeightDefault});
   int answers = 0;
   const auto expect = [&](Code code) {
-    return [&answers, code](const Answer& answer, const Origin&) {
+    return [&answers, code](const Answer& answer, const AnswerOrigin&) {
       EXPECT_EQ(answer.status().code(), code);
       ++answers;
     };
@@ -53,7 +53,7 @@ TEST(meta_api, results_command_errors_and_environment_errors_reach_the_caller_un
   api.apply(bootstrap, expect(Code::kOk));
   api.apply(CreateObject{ServiceId::kKv, "x", 1, ""}, expect(Code::kOk));
   api.apply(CreateObject{ServiceId::kKv, "x", 1, ""}, expect(Code::kAlreadyExists));
-  api.query(GetObject{ServiceId::kKv, "x"}, {}, [&](const Answer& answer, const Origin&) {
+  api.query(GetObject{ServiceId::kKv, "x"}, {}, [&](const Answer& answer, const AnswerOrigin&) {
     EXPECT_EQ(std::get<ObjectFound>(*answer).object.id, 1u);
     ++answers;
   });

@@ -160,7 +160,7 @@ struct SetReplication {
 
 struct GroupReport {
   GroupId group;
-  Reported reported;
+  ReportedMembership reported;
 
   bool operator==(const GroupReport&) const = default;
   static void fields(auto& self, auto& io) {
@@ -256,7 +256,7 @@ struct ChangeObject {
 // Sent by a node whose configured zone or host differs from that in the cluster map.
 struct SetNodeSite {
   NodeId node;
-  Site site;
+  NodeLocation site;
 
   bool operator==(const SetNodeSite&) const = default;
   static void fields(auto& self, auto& io) {
@@ -367,19 +367,19 @@ using Query = std::variant<GetMap, GetObject, ListObjects, GetPrincipal, ListPri
 
 // ---- answers ------------------------------------------------------------------------------------
 
-struct Done {
+struct EmptyResult {
   uint64_t generation = 0;
 
-  bool operator==(const Done&) const = default;
+  bool operator==(const EmptyResult&) const = default;
   static void fields(auto& self, auto& io) { io("generation", self.generation); }
 };
 
-struct Added {
+struct AddNodeResult {
   NodeId node;
   uint64_t cluster_id = 0;
   uint64_t generation = 0;
 
-  bool operator==(const Added&) const = default;
+  bool operator==(const AddNodeResult&) const = default;
   static void fields(auto& self, auto& io) {
     io("node", self.node);
     io("cluster_id", self.cluster_id);
@@ -389,12 +389,12 @@ struct Added {
 
 // The answer to a command that may change the placement: how many replicas and leaderships have to
 // move.
-struct Placed {
+struct PlacementResult {
   uint64_t replicas_moved = 0;
   uint64_t leaders_moved = 0;
   uint64_t generation = 0;
 
-  bool operator==(const Placed&) const = default;
+  bool operator==(const PlacementResult&) const = default;
   static void fields(auto& self, auto& io) {
     io("replicas_moved", self.replicas_moved);
     io("leaders_moved", self.leaders_moved);
@@ -403,14 +403,14 @@ struct Placed {
 };
 
 struct ObjectFound {
-  Object object;
+  CatalogObject object;
 
   bool operator==(const ObjectFound&) const = default;
   static void fields(auto& self, auto& io) { io("object", self.object); }
 };
 
 struct ObjectList {
-  std::vector<Object> objects;
+  std::vector<CatalogObject> objects;
   bool more = false;
 
   bool operator==(const ObjectList&) const = default;
@@ -446,14 +446,14 @@ struct MapUnchanged {
 };
 
 struct MapFound {
-  Map map;
+  ClusterMap map;
 
   bool operator==(const MapFound&) const = default;
   static void fields(auto& self, auto& io) { io("map", self.map); }
 };
 
-using Success = std::variant<Done, Added, Placed, ObjectFound, ObjectList, PrincipalFound,
-                             PrincipalList, MapUnchanged, MapFound>;
+using Success = std::variant<EmptyResult, AddNodeResult, PlacementResult, ObjectFound, ObjectList,
+                             PrincipalFound, PrincipalList, MapUnchanged, MapFound>;
 
 // The result of any command or query: a Success, or the error with which the request was rejected.
 using Answer = Result<Success>;

@@ -63,15 +63,15 @@ std::vector<Query> every_query() {
 }
 
 std::vector<Success> every_success() {
-  Map map;
+  ClusterMap map;
   map.settings.cluster_id = 1;
   map.nodes.resize(2);
   map.groups = {group()};
-  const Object object{ServiceId::kQueue, "q", 4, {GroupId(1), GroupId(2)}, "o", Stamp()};
+  const CatalogObject object{ServiceId::kQueue, "q", 4, {GroupId(1), GroupId(2)}, "o", Stamp()};
   const Principal principal{PrincipalKind::kUser, "u", "h", {{ServiceId::kNode, "", 7}}, Stamp()};
-  return {Done{4},
-          Added{NodeId(4), 77, 5},
-          Placed{9, 3, 6},
+  return {EmptyResult{4},
+          AddNodeResult{NodeId(4), 77, 5},
+          PlacementResult{9, 3, 6},
           ObjectFound{object},
           ObjectList{{object, object}, true},
           PrincipalFound{principal},

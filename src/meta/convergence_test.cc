@@ -54,7 +54,7 @@ class Cluster {
     }
   }
 
-  [[nodiscard]] const Map& map() const { return state_.map(); }
+  [[nodiscard]] const ClusterMap& map() const { return state_.map(); }
   [[nodiscard]] const std::vector<ModelGroup>& groups() const { return groups_; }
   Prng& prng() { return prng_; }
 
@@ -70,7 +70,7 @@ class Cluster {
     command.replaces = replaces;
     const Answer answer = state_.apply(command, {Stamp(), Index(++index_)});
     if (answer.ok()) {
-      up_.insert(std::get<Added>(*answer).node);
+      up_.insert(std::get<AddNodeResult>(*answer).node);
     }
   }
 
@@ -230,7 +230,7 @@ class Cluster {
         view.peers.push_back({node.id, true, model.caught_up.contains(node.id)});
       }
     }
-    const Step step = next_step(map().groups[number], view);
+    const ReconcileStep step = next_step(map().groups[number], view);
     if (step.kind == StepKind::kTransfer) {
       ASSERT_TRUE(contains(model.config.voters, step.target) && is_up(step.target));
       model.leader = step.target;
@@ -240,7 +240,7 @@ class Cluster {
     }
   }
 
-  void change(ModelGroup& model, const Step& step) {
+  void change(ModelGroup& model, const ReconcileStep& step) {
     const std::vector<NodeId> before = model.config.voters;
     for (const MemberChange& one : step.changes) {
       std::erase(model.config.voters, one.node);

@@ -17,7 +17,7 @@ namespace {
 
 // Parses the zone and host of each node, for example "a/1 a/2 b /7".
 Topology sited(const std::string& sites) {
-  std::vector<Site> all;
+  std::vector<NodeLocation> all;
   std::istringstream words(sites);
   for (std::string word; words >> word;) {
     const size_t slash = std::min(word.find('/'), word.size());
@@ -36,7 +36,7 @@ Topology sited(const std::string& sites) {
   return topology;
 }
 
-size_t stopped_by_worst(const Map& map, std::string Site::*domain) {
+size_t stopped_by_worst(const ClusterMap& map, std::string NodeLocation::*domain) {
   std::map<std::string, size_t> stopped = {{"", 0}};
   for (const Group& group : map.groups) {
     std::map<std::string, size_t> voters;
@@ -51,7 +51,7 @@ size_t stopped_by_worst(const Map& map, std::string Site::*domain) {
 }
 
 // Returns how many data groups each node holds or, with `of_leaders`, leads.
-std::string loads_in(const Map& map, bool of_leaders) {
+std::string loads_in(const ClusterMap& map, bool of_leaders) {
   std::string text;
   for (const Node& node : map.nodes) {
     const auto count = std::count_if(map.groups.begin() + 1, map.groups.end(), [&](const Group& g) {
@@ -64,7 +64,7 @@ std::string loads_in(const Map& map, bool of_leaders) {
 
 TEST(failure_domains, every_group_survives_the_loss_of_any_one_of_three_zones) {
   for (const char* const sites : {"a a a b b b c c c", "a a a a a a a b c", "a b c d a"}) {
-    EXPECT_EQ(stopped_by_worst(sited(sites).map(), &Site::zone), 0u) << sites;
+    EXPECT_EQ(stopped_by_worst(sited(sites).map(), &NodeLocation::zone), 0u) << sites;
   }
   EXPECT_EQ(loads_in(sited("a a a b b b c c c").map(), false), "4 4 4 4 4 4 4 4 4");
   EXPECT_EQ(loads_in(sited("a a a a b b c").map(), false), "3 3 3 3 6 6 12");
@@ -73,7 +73,7 @@ TEST(failure_domains, every_group_survives_the_loss_of_any_one_of_three_zones) {
 TEST(failure_domains, every_group_survives_the_loss_of_any_one_of_three_hosts) {
   for (const char* const sites :
        {"/1 /1 /2 /2 /3 /3", "a/1 a/1 a/1 a/1 a/2 a/3", "a/1 a/1 a/2 b/3"}) {
-    EXPECT_EQ(stopped_by_worst(sited(sites).map(), &Site::host), 0u) << sites;
+    EXPECT_EQ(stopped_by_worst(sited(sites).map(), &NodeLocation::host), 0u) << sites;
   }
 }
 
@@ -118,13 +118,14 @@ TEST(failure_domains, an_evicted_node_that_returns_gets_its_share_back_unless_it
 }
 
 void expect_within_limits(const PlacementRules& rules, const Placement& placement) {
-  const Domains domains(rules.nodes, std::min<size_t>(rules.replication, rules.nodes.size()));
+  const FailureDomains domains(rules.nodes,
+                               std::min<size_t>(rules.replication, rules.nodes.size()));
   std::vector<uint32_t> loads(rules.nodes.size());
   for (const std::vector<NodeId>& group : placement) {
     std::vector<size_t> members;
     for (const NodeId replica : group) {
       const auto node = static_cast<size_t>(
-          std::ranges::find(rules.nodes, replica, &Candidate::node) - rules.nodes.begin());
+          std::ranges::find(rules.nodes, replica, &CandidateNode::node) - rules.nodes.begin());
       EXPECT_TRUE(domains.admits(members, node));
       members.push_back(node);
       ++loads.at(node);

@@ -199,7 +199,7 @@ TEST(meta, identifiers_of_removed_nodes_are_never_given_again_even_when_forgotte
     spec.addresses.raft = "x:" + std::to_string(round);
     const Answer answer = state.apply(AddNode{spec, NodeId()}, {});
     ASSERT_TRUE(answer.ok());
-    ASSERT_EQ(std::get<Added>(*answer).node, NodeId(4 + round));
+    ASSERT_EQ(std::get<AddNodeResult>(*answer).node, NodeId(4 + round));
     ASSERT_TRUE(state.apply(RemoveNode{NodeId(4 + round), false}, {}).ok());
   }
   EXPECT_LE(state.map().nodes.size(), 2 * limits::kNodesMax);

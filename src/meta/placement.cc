@@ -3,9 +3,10 @@
 // choosing the node with the best score nearly always works. That method gets stuck if every node
 // that a group could use is at its quota. A chain of moves in other groups then makes room (an
 // augmenting path): node A passes a replica to B, B passes one to C, and C is below its quota. Such
-// a chain exists whenever the quotas are feasible, and Domains::shares() only produces feasible
-// quotas. The chain must be as short as possible, because a longer chain could put too many
-// replicas of a group into one zone or host. (Formally, the problem is a matroid intersection.)
+// a chain exists whenever the quotas are feasible, and FailureDomains::shares() only produces
+// feasible quotas. The chain must be as short as possible, because a longer chain could put too
+// many replicas of a group into one zone or host. (Formally, the problem is a matroid
+// intersection.)
 #include "meta/placement.h"
 
 #include <algorithm>
@@ -73,10 +74,10 @@ template <class Joined, class Target>
 
 GroupId group_at(size_t position) { return GroupId(static_cast<uint32_t>(position) + 1); }
 
-size_t position_of(const std::vector<Candidate>& nodes, NodeId node) {
+size_t position_of(const std::vector<CandidateNode>& nodes, NodeId node) {
   const auto at = std::lower_bound(
       nodes.begin(), nodes.end(), node,
-      [](const Candidate& candidate, NodeId wanted) { return candidate.node < wanted; });
+      [](const CandidateNode& candidate, NodeId wanted) { return candidate.node < wanted; });
   if (at != nodes.end() && at->node == node) {
     return static_cast<size_t>(at - nodes.begin());
   }
@@ -310,7 +311,7 @@ class ReplicaSpread {
   const PlacementRules& rules_;
   const size_t nodes_;
   const size_t replicas_;
-  const Domains domains_;
+  const FailureDomains domains_;
   Placement groups_;
   std::vector<uint32_t> load_;
   std::vector<uint32_t> quota_;
@@ -394,7 +395,7 @@ class LeaderSpread {
     const auto led = static_cast<uint32_t>(
         std::count_if(choices_.begin(), choices_.end(), [](const auto& c) { return !c.empty(); }));
     std::vector<size_t> leaders;
-    std::vector<Claim> claims;
+    std::vector<QuotaRecipient> claims;
     for (size_t node = 0; node < nodes_; ++node) {
       if (rules_.nodes[node].may_lead) {
         leaders.push_back(node);
@@ -518,9 +519,9 @@ class LeaderSpread {
 // Returns how many voters the meta group should have, normally the largest possible odd number. It
 // returns fewer if that lets a majority survive the loss of a zone or host. For example, with zones
 // of 3, 1 and 1 nodes, three voters survive the loss of any zone, but five do not.
-size_t count_meta_voters(const std::vector<Candidate>& nodes, uint32_t voters_max) {
+size_t count_meta_voters(const std::vector<CandidateNode>& nodes, uint32_t voters_max) {
   const auto survives = [&nodes](size_t voters) {
-    const Domains domains(nodes, voters);
+    const FailureDomains domains(nodes, voters);
     return std::pair(2 * domains.in_zone_max() < voters, 2 * domains.on_host_max() < voters);
   };
   size_t best = std::min<size_t>(nodes.size(), voters_max);
@@ -542,7 +543,7 @@ uint64_t placement_score(uint64_t seed, GroupId group, NodeId node) {
   return mix64(mix64(seed ^ mix64(group.value())) ^ node.value());
 }
 
-std::vector<uint32_t> quotas(const std::vector<Claim>& claims, uint32_t total) {
+std::vector<uint32_t> quotas(const std::vector<QuotaRecipient>& claims, uint32_t total) {
   std::vector<uint32_t> parts(claims.size(), 0);
   std::vector<size_t> open;
   uint64_t weight = 0;
@@ -556,7 +557,7 @@ std::vector<uint32_t> quotas(const std::vector<Claim>& claims, uint32_t total) {
   for (bool changed = true; changed;) {
     changed = false;
     for (auto at = open.begin(); at != open.end();) {
-      const Claim& claim = claims[*at];
+      const QuotaRecipient& claim = claims[*at];
       if (uint64_t{total} * claim.weight >= uint64_t{claim.cap} * weight) {
         parts[*at] = claim.cap;
         total -= claim.cap;
@@ -568,12 +569,12 @@ std::vector<uint32_t> quotas(const std::vector<Claim>& claims, uint32_t total) {
       }
     }
   }
-  struct Remainder {
+  struct QuotaRemainder {
     bool holds_more;
     uint64_t lost;  // the fraction lost by rounding down, in units of 1/`weight`
     size_t node;
   };
-  std::vector<Remainder> remainders;
+  std::vector<QuotaRemainder> remainders;
   uint32_t left = total;
   for (const size_t i : open) {
     const uint64_t share = uint64_t{total} * claims[i].weight;
@@ -606,15 +607,16 @@ std::vector<NodeId> spread_leaders(const PlacementRules& rules, const Placement&
 std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
                                const std::vector<NodeId>& current) {
   ASSERT(!rules.nodes.empty() && voters_max > 0);
-  std::vector<Candidate> ranked = rules.nodes;
-  std::stable_sort(ranked.begin(), ranked.end(), [&](const Candidate& a, const Candidate& b) {
-    return std::tuple(contains(current, a.node), a.may_lead,
-                      placement_score(rules.seed, kMetaGroup, a.node)) >
-           std::tuple(contains(current, b.node), b.may_lead,
-                      placement_score(rules.seed, kMetaGroup, b.node));
-  });
+  std::vector<CandidateNode> ranked = rules.nodes;
+  std::stable_sort(ranked.begin(), ranked.end(),
+                   [&](const CandidateNode& a, const CandidateNode& b) {
+                     return std::tuple(contains(current, a.node), a.may_lead,
+                                       placement_score(rules.seed, kMetaGroup, a.node)) >
+                            std::tuple(contains(current, b.node), b.may_lead,
+                                       placement_score(rules.seed, kMetaGroup, b.node));
+                   });
   const size_t wanted = count_meta_voters(ranked, voters_max);
-  const Domains domains(ranked, wanted);
+  const FailureDomains domains(ranked, wanted);
   std::vector<size_t> chosen;
   std::vector<NodeId> voters;
   for (size_t node = 0; voters.size() < wanted; ++node) {
@@ -627,15 +629,15 @@ std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
   return voters;
 }
 
-Domains::Domains(const std::vector<Candidate>& nodes, size_t replicas)
+FailureDomains::FailureDomains(const std::vector<CandidateNode>& nodes, size_t replicas)
     : nodes_(nodes), replicas_(replicas) {
   ASSERT(replicas > 0 && replicas <= nodes.size());
-  std::map<Site, size_t> zones;
-  std::map<Site, size_t> hosts;
+  std::map<NodeLocation, size_t> zones;
+  std::map<NodeLocation, size_t> hosts;
   for (size_t node = 0; node < nodes.size(); ++node) {
-    const Site& site = nodes[node].site;
-    const Site zone = site.zone.empty() ? site : Site{.zone = site.zone};
-    if (zone == Site()) {
+    const NodeLocation& site = nodes[node].site;
+    const NodeLocation zone = site.zone.empty() ? site : NodeLocation{.zone = site.zone};
+    if (zone == NodeLocation()) {
       zone_of_.push_back(zones_.size());
     } else {
       zone_of_.push_back(zones.try_emplace(zone, zones_.size()).first->second);
@@ -667,7 +669,7 @@ Domains::Domains(const std::vector<Candidate>& nodes, size_t replicas)
   }
 }
 
-bool Domains::admits(std::span<const size_t> members, size_t node) const {
+bool FailureDomains::admits(std::span<const size_t> members, size_t node) const {
   size_t in_zone = 0;
   size_t on_host = 0;
   for (const size_t member : members) {
@@ -685,9 +687,10 @@ bool Domains::admits(std::span<const size_t> members, size_t node) const {
 // top-down: first among the zones, then among the hosts of each zone, and then among the nodes of
 // each host. No zone or host gets more than its limit allows, which guarantees that a placement
 // with these quotas exists.
-std::vector<uint32_t> Domains::shares(uint32_t groups, const std::vector<uint32_t>& held) const {
+std::vector<uint32_t> FailureDomains::shares(uint32_t groups,
+                                             const std::vector<uint32_t>& held) const {
   const auto claim_of = [&](const Zone& hosts, size_t room) {
-    Claim claim{.weight = 0, .cap = groups * static_cast<uint32_t>(room), .held = 0};
+    QuotaRecipient claim{.weight = 0, .cap = groups * static_cast<uint32_t>(room), .held = 0};
     for (const Host& host : hosts) {
       for (const size_t node : host) {
         claim.weight += nodes_[node].weight;
@@ -697,7 +700,7 @@ std::vector<uint32_t> Domains::shares(uint32_t groups, const std::vector<uint32_
     return claim;
   };
   const auto divide = [](const auto& parts, uint32_t total, const auto& claim) {
-    std::vector<Claim> claims;
+    std::vector<QuotaRecipient> claims;
     for (const auto& part : parts) {
       claims.push_back(claim(part));
     }
@@ -712,7 +715,7 @@ std::vector<uint32_t> Domains::shares(uint32_t groups, const std::vector<uint32_
     for (size_t h = 0; h < of_hosts.size(); ++h) {
       const Host& host = zones_[z][h];
       const auto of_nodes = divide(host, of_hosts[h], [&](size_t node) {
-        return Claim{nodes_[node].weight, groups, held[node]};
+        return QuotaRecipient{nodes_[node].weight, groups, held[node]};
       });
       for (size_t n = 0; n < host.size(); ++n) {
         result[host[n]] = of_nodes[n];
@@ -722,9 +725,11 @@ std::vector<uint32_t> Domains::shares(uint32_t groups, const std::vector<uint32_
   return result;
 }
 
-size_t Domains::room_of(const Host& host) const { return std::min(host.size(), on_host_max_); }
+size_t FailureDomains::room_of(const Host& host) const {
+  return std::min(host.size(), on_host_max_);
+}
 
-size_t Domains::room_of(const Zone& zone) const {
+size_t FailureDomains::room_of(const Zone& zone) const {
   size_t sum = 0;
   for (const Host& host : zone) {
     sum += room_of(host);
@@ -732,7 +737,7 @@ size_t Domains::room_of(const Zone& zone) const {
   return std::min(sum, in_zone_max_);
 }
 
-size_t Domains::room() const {
+size_t FailureDomains::room() const {
   size_t sum = 0;
   for (const Zone& zone : zones_) {
     sum += room_of(zone);

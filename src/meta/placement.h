@@ -9,9 +9,9 @@
 //   2. only the replicas of a leaving node move (rarely one more has to make room);
 //   3. each node's number of replicas differs from its weighted share by less than one, where that
 //      is possible.
-// The limits for zones and hosts (Domains) take precedence over these goals. The result depends on
-// the previous placement, but is still deterministic: all replicas of the meta group start from the
-// same previous placement. See docs/decisions/placement.md.
+// The limits for zones and hosts (FailureDomains) take precedence over these goals. The result
+// depends on the previous placement, but is still deterministic: all replicas of the meta group
+// start from the same previous placement. See docs/decisions/placement.md.
 //
 // Cost: groups x nodes scores. Vectors of groups are indexed by position; the group at position i
 // has number i + 1 (the meta group is placed by place_meta()).
@@ -27,18 +27,18 @@
 
 namespace quorate::meta {
 
-struct Candidate {
+struct CandidateNode {
   NodeId node;
   uint32_t weight = kWeightDefault;  // must not be 0
   bool may_lead = true;
-  Site site = {};
+  NodeLocation site = {};
   size_t leader_rank = 0;  // voters with the lowest rank are preferred as leaders
 };
 
 struct PlacementRules {
   uint64_t seed = 0;  // the cluster id, so that two clusters get different placements
   uint32_t replication = 3;
-  std::vector<Candidate> nodes;  // sorted by node, not empty
+  std::vector<CandidateNode> nodes;  // sorted by node, not empty
 };
 
 using Placement = std::vector<std::vector<NodeId>>;  // by group, each sorted by node
@@ -47,7 +47,7 @@ using Placement = std::vector<std::vector<NodeId>>;  // by group, each sorted by
 
 // One of the recipients (nodes, hosts or zones) among which quotas() divides a total. `cap` is the
 // maximum that the recipient may get, and `held` is how much it has now.
-struct Claim {
+struct QuotaRecipient {
   uint32_t weight = 0;  // must not be 0
   uint32_t cap = 0;
   uint32_t held = 0;
@@ -56,7 +56,8 @@ struct Claim {
 // any cap. Fractional shares are rounded down or up so that the sum is `total`. To minimize moves,
 // rounding up favours recipients that already hold more than their rounded-down share, and then
 // those with the largest fraction. REQUIRES: the caps add up to at least `total`.
-[[nodiscard]] std::vector<uint32_t> quotas(const std::vector<Claim>& claims, uint32_t total);
+[[nodiscard]] std::vector<uint32_t> quotas(const std::vector<QuotaRecipient>& claims,
+                                           uint32_t total);
 
 // Gives each group min(replication, nodes) replicas, and keeps those in `current` where possible.
 [[nodiscard]] Placement place(const PlacementRules& rules, Placement current);
@@ -75,7 +76,8 @@ struct Claim {
 [[nodiscard]] std::vector<NodeId> place_meta(const PlacementRules& rules, uint32_t voters_max,
                                              const std::vector<NodeId>& current);
 
-// Domains: the failure domains (zones and hosts), and how many replicas of one group each may hold.
+// FailureDomains: the failure domains (zones and hosts), and how many replicas of one group each
+// may hold.
 //
 // A zone may hold only a minority of a group's replicas, and a host may hold only one. If there are
 // too few zones or hosts for that, the limits are raised as little as possible; keeping the zone
@@ -84,10 +86,10 @@ struct Claim {
 //
 // Nodes are identified by their position in the list of candidates.
 
-class Domains {
+class FailureDomains {
  public:
   // `replicas` is the number of replicas per group. REQUIRES: 0 < replicas <= nodes.size().
-  Domains(const std::vector<Candidate>& nodes, size_t replicas);
+  FailureDomains(const std::vector<CandidateNode>& nodes, size_t replicas);
 
   [[nodiscard]] size_t in_zone_max() const { return in_zone_max_; }
   [[nodiscard]] size_t on_host_max() const { return on_host_max_; }
@@ -112,7 +114,7 @@ class Domains {
   [[nodiscard]] size_t room_of(const Zone& zone) const;
   [[nodiscard]] size_t room() const;
 
-  const std::vector<Candidate>& nodes_;
+  const std::vector<CandidateNode>& nodes_;
   const size_t replicas_;
   std::vector<Zone> zones_;
   std::vector<size_t> zone_of_;

@@ -34,7 +34,7 @@ std::vector<uint32_t> first(uint32_t count) {
 
 std::map<uint32_t, int> loads(const PlacementRules& rules, const Placement& placement) {
   std::map<uint32_t, int> count;
-  for (const Candidate& node : rules.nodes) {
+  for (const CandidateNode& node : rules.nodes) {
     count[node.node.value()] = 0;
   }
   for (const auto& group : placement) {
@@ -47,7 +47,7 @@ std::map<uint32_t, int> loads(const PlacementRules& rules, const Placement& plac
 
 std::map<uint32_t, int> loads(const PlacementRules& rules, const std::vector<NodeId>& leaders) {
   std::map<uint32_t, int> count;
-  for (const Candidate& node : rules.nodes) {
+  for (const CandidateNode& node : rules.nodes) {
     if (node.may_lead) {
       count[node.node.value()] = 0;
     }
@@ -208,7 +208,7 @@ TEST(placement, quota_rounding_favours_the_current_holder_and_then_the_largest_r
       {{100, 100, 1}, 12, 4, {0, 0, 0}, {4, 4, 4}}, {{1}, 0, 0, {0}, {0}},
   };
   for (const QuotaRow& row : rows) {
-    std::vector<Claim> claims;
+    std::vector<QuotaRecipient> claims;
     for (const uint32_t weight : row.weights) {
       claims.push_back({weight, row.cap, row.held[claims.size()]});
     }

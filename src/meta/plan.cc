@@ -29,26 +29,26 @@ class Planner {
     }
   }
 
-  Step run() const {
+  ReconcileStep run() const {
     if (!view_.settled) {
-      return wait(Reason::kChanging);
+      return wait(StepReason::kChanging);
     }
-    if (Step step = set_learners(); step.kind != StepKind::kNone) {
+    if (ReconcileStep step = set_learners(); step.kind != StepKind::kNone) {
       return step;
     }
     if (missing_.empty() && leaving_.empty()) {
-      return balance(awaits_learner() ? Reason::kTargetDown : Reason::kAsWanted);
+      return balance(awaits_learner() ? StepReason::kTargetDown : StepReason::kAsWanted);
     }
     if (contains(leaving_, view_.self)) {
       if (const NodeId heir = find_heir(); !heir.none()) {
-        return {StepKind::kTransfer, {}, heir, Reason::kHandOver};
+        return {StepKind::kTransfer, {}, heir, StepReason::kHandOver};
       }
     }
     return swap();
   }
 
  private:
-  static Step wait(Reason reason) { return {StepKind::kNone, {}, NodeId(), reason}; }
+  static ReconcileStep wait(StepReason reason) { return {StepKind::kNone, {}, NodeId(), reason}; }
 
   [[nodiscard]] bool votes(NodeId node) const { return contains(view_.config.voters, node); }
   [[nodiscard]] bool learns(NodeId node) const { return contains(view_.config.learners, node); }
@@ -87,8 +87,8 @@ class Planner {
   // Plans which learners to add or remove. Learners do not vote, so this is always safe. A new
   // learner needs a copy of the data, and copying is throttled, so learners are added only when it
   // is this group's turn (`has_turn`).
-  [[nodiscard]] Step set_learners() const {
-    Step step{StepKind::kChange, {}, NodeId(), Reason::kLearners};
+  [[nodiscard]] ReconcileStep set_learners() const {
+    ReconcileStep step{StepKind::kChange, {}, NodeId(), StepReason::kLearners};
     const auto add = [&](NodeId node) {
       if (!votes(node) && !learns(node) && live(node) && view_.has_turn &&
           step.changes.size() < limits::kReplicasMax) {
@@ -108,7 +108,7 @@ class Planner {
       }
     }
     if (step.changes.empty()) {
-      return wait(Reason::kAsWanted);
+      return wait(StepReason::kAsWanted);
     }
     return step;
   }
@@ -134,16 +134,17 @@ class Planner {
     return heir;
   }
 
-  [[nodiscard]] Step swap() const {
+  [[nodiscard]] ReconcileStep swap() const {
     std::vector<NodeId> entering;
-    Reason obstacle = Reason::kAsWanted;
+    StepReason obstacle = StepReason::kAsWanted;
     for (const NodeId replica : missing_) {
       if (learns(replica) && caught_up(replica)) {
         entering.push_back(replica);
       } else if (learns(replica) && live(replica)) {
-        return balance(Reason::kCatchingUp);  // wait for it, so that all are promoted in one change
+        return balance(
+            StepReason::kCatchingUp);  // wait for it, so that all are promoted in one change
       } else {
-        obstacle = live(replica) ? Reason::kNoTurn : Reason::kTargetDown;
+        obstacle = live(replica) ? StepReason::kNoTurn : StepReason::kTargetDown;
       }
     }
     const std::vector<NodeId> going = choose_going(entering.size());
@@ -152,13 +153,13 @@ class Planner {
     const size_t room = limits::kReplicasMax - (view_.config.voters.size() - going.size());
     entering.resize(std::min(entering.size(), room));
     if (entering.empty() && going.empty()) {
-      if (obstacle != Reason::kAsWanted) {
+      if (obstacle != StepReason::kAsWanted) {
         return balance(obstacle);
       }
-      return wait(Reason::kNobodyToLead);
+      return wait(StepReason::kNobodyToLead);
     }
     std::vector<NodeId> after = view_.config.voters;
-    Step step{StepKind::kChange, {}, NodeId(), Reason::kSwap};
+    ReconcileStep step{StepKind::kChange, {}, NodeId(), StepReason::kSwap};
     for (const NodeId replica : entering) {
       after.push_back(replica);
       step.changes.push_back({MemberKind::kVoter, replica});
@@ -169,7 +170,7 @@ class Planner {
           {contains(group_.learners, node) ? MemberKind::kLearner : MemberKind::kRemove, node});
     }
     if (!quorum_votes(view_.config.voters) || !quorum_votes(after)) {
-      return wait(Reason::kNoQuorum);
+      return wait(StepReason::kNoQuorum);
     }
     return step;
   }
@@ -188,10 +189,10 @@ class Planner {
     return going;
   }
 
-  [[nodiscard]] Step balance(Reason otherwise) const {
+  [[nodiscard]] ReconcileStep balance(StepReason otherwise) const {
     const NodeId preferred = group_.preferred;
     if (view_.may_balance && !preferred.none() && preferred != view_.self && can_lead(preferred)) {
-      return {StepKind::kTransfer, {}, preferred, Reason::kBalance};
+      return {StepKind::kTransfer, {}, preferred, StepReason::kBalance};
     }
     return wait(otherwise);
   }
@@ -211,14 +212,14 @@ std::vector<NodeId> known_voters(const Group& group) {
   return group.reported.members.voters;
 }
 
-bool lives(const Map& map, NodeId node) {
+bool lives(const ClusterMap& map, NodeId node) {
   const Node* found = map.node(node);
   return found != nullptr && found->state != NodeState::kRemoved && !found->dead;
 }
 
 // Returns the nodes that are involved in moving this group's replicas. The result is empty if no
 // move is needed or possible.
-std::vector<NodeId> movers(const Map& map, const Group& group) {
+std::vector<NodeId> movers(const ClusterMap& map, const Group& group) {
   const std::vector<NodeId> voters = known_voters(group);
   const auto alive =
       std::count_if(voters.begin(), voters.end(), [&](NodeId node) { return lives(map, node); });
@@ -248,26 +249,28 @@ bool wants(const Group& group, NodeId node) {
 
 }  // namespace
 
-Step next_step(const Group& group, const LeaderView& view) { return Planner(group, view).run(); }
+ReconcileStep next_step(const Group& group, const LeaderView& view) {
+  return Planner(group, view).run();
+}
 
-std::string_view name_of(Reason reason) {
+std::string_view name_of(StepReason reason) {
   switch (reason) {
-    case Reason::kAsWanted: return "as_wanted";
-    case Reason::kChanging: return "changing";
-    case Reason::kNoTurn: return "no_turn";
-    case Reason::kTargetDown: return "target_down";
-    case Reason::kCatchingUp: return "catching_up";
-    case Reason::kNoQuorum: return "no_quorum";
-    case Reason::kNobodyToLead: return "nobody_to_lead";
-    case Reason::kLearners: return "learners";
-    case Reason::kSwap: return "swap";
-    case Reason::kHandOver: return "hand_over";
-    case Reason::kBalance: return "balance";
+    case StepReason::kAsWanted: return "as_wanted";
+    case StepReason::kChanging: return "changing";
+    case StepReason::kNoTurn: return "no_turn";
+    case StepReason::kTargetDown: return "target_down";
+    case StepReason::kCatchingUp: return "catching_up";
+    case StepReason::kNoQuorum: return "no_quorum";
+    case StepReason::kNobodyToLead: return "nobody_to_lead";
+    case StepReason::kLearners: return "learners";
+    case StepReason::kSwap: return "swap";
+    case StepReason::kHandOver: return "hand_over";
+    case StepReason::kBalance: return "balance";
   }
   return "";
 }
 
-std::vector<GroupId> turns(const Map& map, uint32_t per_node_max) {
+std::vector<GroupId> turns(const ClusterMap& map, uint32_t per_node_max) {
   std::vector<GroupId> admitted;
   std::map<NodeId, uint32_t> moving;
   for (const Group& group : map.groups) {
@@ -290,7 +293,8 @@ std::vector<GroupId> turns(const Map& map, uint32_t per_node_max) {
   return admitted;
 }
 
-ReplicaWork replica_work(const Map& map, NodeId self, const std::vector<LocalReplica>& local) {
+ReplicaWork replica_work(const ClusterMap& map, NodeId self,
+                         const std::vector<LocalReplica>& local) {
   ReplicaWork work;
   auto at = local.begin();
   for (const Group& group : map.groups) {
@@ -298,7 +302,7 @@ ReplicaWork replica_work(const Map& map, NodeId self, const std::vector<LocalRep
       ++at;
     }
     const bool here = at != local.end() && at->group == group.id;
-    const Reported& reported = group.reported;
+    const ReportedMembership& reported = group.reported;
     const bool member =
         reported.term.none() ? contains(group.birth, self) : names(reported.members, self);
     const bool needed = (member && !MUTANT(destroys_members)) || wants(group, self);

@@ -56,7 +56,7 @@ struct MemberChange {
 
 enum class StepKind : uint8_t { kNone, kChange, kTransfer };
 
-enum class Reason : uint8_t {
+enum class StepReason : uint8_t {
   kAsWanted,      // nothing to do
   kChanging,      // a change is in progress
   kNoTurn,        // other groups move their replicas first; see turns()
@@ -70,22 +70,22 @@ enum class Reason : uint8_t {
   kBalance,       // transfer leadership to the preferred node
 };
 
-struct Step {
+struct ReconcileStep {
   StepKind kind = StepKind::kNone;
   std::vector<MemberChange> changes;
   NodeId target;
-  Reason reason = Reason::kAsWanted;
+  StepReason reason = StepReason::kAsWanted;
 };
 
-[[nodiscard]] Step next_step(const Group& group, const LeaderView& view);
-[[nodiscard]] std::string_view name_of(Reason reason);
+[[nodiscard]] ReconcileStep next_step(const Group& group, const LeaderView& view);
+[[nodiscard]] std::string_view name_of(StepReason reason);
 
 // Returns the groups that may move replicas now, in ascending order. This throttles the copying of
 // data. Groups that differ from their wanted placement are admitted in the order of their numbers,
 // as long as no node takes part in more than `per_node_max` moves. Every node computes the same
 // result from the same map, so no coordination is needed. A group that cannot move (no live
 // majority, or only dead targets) does not block others. The meta group is always admitted.
-[[nodiscard]] std::vector<GroupId> turns(const Map& map, uint32_t per_node_max);
+[[nodiscard]] std::vector<GroupId> turns(const ClusterMap& map, uint32_t per_node_max);
 
 struct LocalReplica {
   GroupId group;
@@ -100,7 +100,7 @@ struct ReplicaWork {
 
 // The replicas that a node must create, and those that it may destroy. `local` must be sorted by
 // group.
-[[nodiscard]] ReplicaWork replica_work(const Map& map, NodeId self,
+[[nodiscard]] ReplicaWork replica_work(const ClusterMap& map, NodeId self,
                                        const std::vector<LocalReplica>& local);
 
 }  // namespace quorate::meta

@@ -18,7 +18,7 @@ std::vector<NodeId> nodes(const std::string& digits) {
   return out;
 }
 
-std::string say_step(const Step& step) {
+std::string say_step(const ReconcileStep& step) {
   std::string out;
   if (step.kind == StepKind::kTransfer) {
     out = "transfer " + std::to_string(step.target.value()) + " ";
@@ -213,7 +213,7 @@ bool quorum_lives(const LeaderView& view, const std::vector<NodeId>& voters) {
   return static_cast<size_t>(live) > voters.size() / 2;
 }
 
-void check_rules(const Combination& made, const Step& step) {
+void check_rules(const Combination& made, const ReconcileStep& step) {
   const Members& old = made.view.config;
   std::vector<NodeId> after = old.voters;
   for (const MemberChange& change : step.changes) {
@@ -250,7 +250,7 @@ TEST(plan, every_combination_of_four_nodes_keeps_the_rules) {
       if (!contains(made.view.config.voters, made.view.self) || made.group.wanted.empty()) {
         continue;
       }
-      const Step step = next_step(made.group, made.view);
+      const ReconcileStep step = next_step(made.group, made.view);
       check_rules(made, step);
       if (HasFatalFailure()) {
         FAIL() << number << " " << leader;
@@ -259,7 +259,7 @@ TEST(plan, every_combination_of_four_nodes_keeps_the_rules) {
       // If all peers have caught up, there must be a next step until the group has converged.
       const bool well = std::all_of(made.view.peers.begin(), made.view.peers.end(),
                                     [](const PeerState& peer) { return peer.caught_up; });
-      stuck += well && step.kind == StepKind::kNone && step.reason != Reason::kAsWanted ? 1 : 0;
+      stuck += well && step.kind == StepKind::kNone && step.reason != StepReason::kAsWanted ? 1 : 0;
     }
   }
   EXPECT_GT(changes, 10'000);
@@ -276,8 +276,8 @@ Group moving(uint32_t id, const std::string& wanted, const std::string& has) {
   return group;
 }
 
-Map map_of(uint32_t node_count, std::vector<Group> groups) {
-  Map map;
+ClusterMap map_of(uint32_t node_count, std::vector<Group> groups) {
+  ClusterMap map;
   for (uint32_t n = 1; n <= node_count; ++n) {
     Node node;
     node.id = NodeId(n);
@@ -298,15 +298,16 @@ std::vector<GroupId> groups(std::vector<uint32_t> numbers) {
 }
 
 TEST(plan, the_first_groups_that_overload_no_node_are_allowed_to_move) {
-  Map map = map_of(6, {moving(1, "124", "123"), moving(2, "134", "123"), moving(3, "123", "123"),
-                       moving(4, "125", "126"), moving(5, "234", "123")});
+  ClusterMap map =
+      map_of(6, {moving(1, "124", "123"), moving(2, "134", "123"), moving(3, "123", "123"),
+                 moving(4, "125", "126"), moving(5, "234", "123")});
   EXPECT_EQ(turns(map, 1), groups({0, 1, 4})) << "2 and 5 would load node 4 too";
   EXPECT_EQ(turns(map, 2), groups({0, 1, 2, 4}));
   EXPECT_EQ(turns(map, 9), groups({0, 1, 2, 4, 5}));
 }
 
 TEST(plan, a_group_that_cannot_move_does_not_block_other_groups) {
-  Map map = map_of(6, {moving(1, "124", "123"), moving(2, "134", "135")});
+  ClusterMap map = map_of(6, {moving(1, "124", "123"), moving(2, "134", "135")});
   map.node(NodeId(2))->dead = true;
   map.node(NodeId(3))->dead = true;
   EXPECT_EQ(turns(map, 1), groups({0, 2})) << "1 has lost its majority";
@@ -318,9 +319,9 @@ TEST(plan, a_group_that_cannot_move_does_not_block_other_groups) {
 
 TEST(plan, a_replica_is_created_when_assigned_and_destroyed_after_it_left_its_group) {
   Group unreported = moving(4, "124", "");
-  unreported.reported = Reported();
+  unreported.reported = ReportedMembership();
   unreported.birth = nodes("126");
-  const Map map = map_of(
+  const ClusterMap map = map_of(
       6, {moving(1, "124", "123"), moving(2, "124", "124"), moving(3, "123", "126"), unreported});
   const auto work = [&](uint32_t node, const std::vector<LocalReplica>& local) {
     return replica_work(map, NodeId(node), local);

@@ -111,7 +111,7 @@ Status check_principal(const Principal& principal) {
 // Validates a record of a snapshot, which may come from an untrusted backup file. Without this
 // check, read() would later abort on a record that it cannot decode.
 bool is_valid_record(std::string_view key, std::string_view record) {
-  if (Object object; key.starts_with(kObjects)) {
+  if (CatalogObject object; key.starts_with(kObjects)) {
     return decode(record, object) && key == key_of(kObjects, object.kind, object.name) &&
            !object.partitions.empty();
   }
@@ -122,7 +122,8 @@ bool is_valid_record(std::string_view key, std::string_view record) {
 // Assigns the partitions of an object, such as a keyspace, to consecutive groups, starting at the
 // group that owns the hash slot of its name. So different objects start at different groups, and
 // the partitions of one object use as many groups as possible.
-std::vector<GroupId> spread_partitions(const Map& map, std::string_view name, uint32_t count) {
+std::vector<GroupId> spread_partitions(const ClusterMap& map, std::string_view name,
+                                       uint32_t count) {
   const auto groups = static_cast<uint32_t>(map.groups.size() - 1);
   const uint32_t home = map.group_of_slot(slot_of(name)).value() - 1;
   std::vector<GroupId> partitions;
@@ -174,7 +175,7 @@ Answer State::on(const CreateObject& command, Stamp at) {
   if (objects_ >= limits::kCatalogueMax) {
     return Status(Code::kQuotaExceeded, "the catalogue is full");
   }
-  Object object;
+  CatalogObject object;
   object.kind = command.kind;
   object.name = command.name;
   object.id = ++object_id_last_;
@@ -194,11 +195,11 @@ Answer State::on(const DeleteObject& command, Stamp) {
   }
   --objects_;
   topology_.touch();
-  return Success(Done{map().generation});
+  return Success(EmptyResult{map().generation});
 }
 
 Answer State::on(const ChangeObject& command, Stamp at) {
-  std::optional<Object> object = this->object(command.kind, command.name);
+  std::optional<CatalogObject> object = this->object(command.kind, command.name);
   if (!object || object->id != command.id) {
     return Status(Code::kNotFound, command.name + " does not exist");
   }
@@ -237,7 +238,7 @@ Answer State::on(const PutPrincipal& command, Stamp) {
   }
   put(table_, key_of(kPrincipals, principal.kind, principal.name), principal);
   topology_.touch();
-  return Success(Done{map().generation});
+  return Success(EmptyResult{map().generation});
 }
 
 Answer State::on(const DeletePrincipal& command, Stamp) {
@@ -247,7 +248,7 @@ Answer State::on(const DeletePrincipal& command, Stamp) {
   }
   --principals_;
   topology_.touch();
-  return Success(Done{map().generation});
+  return Success(EmptyResult{map().generation});
 }
 
 Answer State::on(const GetMap& query) const {
@@ -258,7 +259,7 @@ Answer State::on(const GetMap& query) const {
 }
 
 Answer State::on(const GetObject& query) const {
-  std::optional<Object> found = object(query.kind, query.name);
+  std::optional<CatalogObject> found = object(query.kind, query.name);
   if (!found) {
     return Status(Code::kNotFound, query.name + " does not exist");
   }
@@ -287,16 +288,16 @@ Answer State::on(const ListPrincipals& query) const {
   return Success(std::move(found));
 }
 
-std::optional<Object> State::object(ServiceId kind, std::string_view name) const {
-  return find<Object>(table_, key_of(kObjects, kind, name));
+std::optional<CatalogObject> State::object(ServiceId kind, std::string_view name) const {
+  return find<CatalogObject>(table_, key_of(kObjects, kind, name));
 }
 
-std::vector<Object> State::objects(ServiceId kind) const {
+std::vector<CatalogObject> State::objects(ServiceId kind) const {
   const std::string prefix = prefix_of(kObjects, kind);
-  std::vector<Object> all;
+  std::vector<CatalogObject> all;
   for (auto at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
        at.next()) {
-    all.push_back(read<Object>(at.record()));
+    all.push_back(read<CatalogObject>(at.record()));
   }
   return all;
 }
@@ -340,7 +341,7 @@ void State::check_invariants() const {
   size_t objects = 0;
   for (auto at = table_.first(); at.valid(); at.next()) {
     if (at.key().front() == kObjects) {
-      const auto object = read<Object>(at.record());
+      const auto object = read<CatalogObject>(at.record());
       ASSERT(at.key() == key_of(kObjects, object.kind, object.name));
       ASSERT(!object.partitions.empty() && object.id <= object_id_last_);
       ++objects;
@@ -400,7 +401,7 @@ void State::clear() {
   objects_ = 0;
   principals_ = 0;
   object_id_last_ = 0;
-  restore_ = Restore();
+  restore_ = RestoreState();
 }
 
 void State::restore_begin() { clear(); }
@@ -433,7 +434,7 @@ Status State::take_header() {
   const std::string_view bytes = reader.raw(size);
   Reader header(bytes);
   const bool is_known = header.u8() == kFormatVersion;
-  Map map;
+  ClusterMap map;
   FromBytes fields(header);
   fields("", map);
   fields("", object_id_last_);
@@ -457,7 +458,7 @@ Status State::restore_end() {
     clear();
     return ended;
   }
-  restore_ = Restore();
+  restore_ = RestoreState();
   for (auto at = table_.first(); at.valid(); at.next()) {
     if (!is_valid_record(at.key(), at.record())) {
       clear();

@@ -64,10 +64,10 @@ class State {
   [[nodiscard]] size_t memory_bytes() const;
 
   // These functions read the local replica's state directly, without a Query.
-  [[nodiscard]] const Map& map() const { return topology_.map(); }
-  [[nodiscard]] std::optional<Object> object(ServiceId kind, std::string_view name) const;
+  [[nodiscard]] const ClusterMap& map() const { return topology_.map(); }
+  [[nodiscard]] std::optional<CatalogObject> object(ServiceId kind, std::string_view name) const;
   // Returns all objects of a kind, in the order of their names.
-  [[nodiscard]] std::vector<Object> objects(ServiceId kind) const;
+  [[nodiscard]] std::vector<CatalogObject> objects(ServiceId kind) const;
   [[nodiscard]] std::optional<Principal> principal(PrincipalKind kind, std::string_view name) const;
 
  private:
@@ -93,7 +93,7 @@ class State {
   [[nodiscard]] Status take_header();
   void clear();
 
-  struct Restore {
+  struct RestoreState {
     std::string pending;  // buffers pieces until the header is complete
     bool header_taken = false;
   };
@@ -104,7 +104,7 @@ class State {
   size_t principals_ = 0;
   uint64_t object_id_last_ = 0;
   uint64_t topology_steps_ = 0;
-  Restore restore_;
+  RestoreState restore_;
 };
 
 static_assert(Machine<State>);

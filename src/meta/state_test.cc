@@ -48,21 +48,21 @@ NodeSpec spec_of(NodeId id, const Line& line) {
 
 std::string say(const Success& success) {
   struct Text {
-    std::string operator()(const Done& done) {
+    std::string operator()(const EmptyResult& done) {
       return "done, generation " + std::to_string(done.generation);
     }
-    std::string operator()(const Added& added) {
+    std::string operator()(const AddNodeResult& added) {
       return "node " + std::to_string(added.node.value()) + " of cluster " +
              std::to_string(added.cluster_id);
     }
-    std::string operator()(const Placed& placed) {
+    std::string operator()(const PlacementResult& placed) {
       return std::to_string(placed.replicas_moved) + " replicas and " +
              std::to_string(placed.leaders_moved) + " leaders move";
     }
     std::string operator()(const ObjectFound& found) { return say(found.object); }
     std::string operator()(const ObjectList& list) {
       std::string out;
-      for (const Object& object : list.objects) {
+      for (const CatalogObject& object : list.objects) {
         out += say(object) + "\n";
       }
       return out + (list.more ? "and more" : "no more");
@@ -81,7 +81,7 @@ std::string say(const Success& success) {
     std::string operator()(const MapFound& found) {
       return "map of generation " + std::to_string(found.map.generation);
     }
-    static std::string say(const Object& object) {
+    static std::string say(const CatalogObject& object) {
       std::string out = std::string(name_of(object.kind)) + " " + object.name + " id " +
                         std::to_string(object.id) + " groups ";
       for (size_t i = 0; i < object.partitions.size(); ++i) {
@@ -139,7 +139,7 @@ class MetaScript final : public Script {
   }
 
  private:
-  [[nodiscard]] const Map& map() const { return state_->map(); }
+  [[nodiscard]] const ClusterMap& map() const { return state_->map(); }
 
   Answer apply(const Command& command) {
     const Result<Command> decoded = decode_command(encode_command(command));

@@ -55,7 +55,7 @@ Status check_addresses(const Addresses& addresses) {
   return Status::success();
 }
 
-Status check_site(const Site& site) {
+Status check_site(const NodeLocation& site) {
   if (std::max(site.zone.size(), site.host.size()) > limits::kNameBytesMax) {
     return refuse(Code::kTooLarge, "the name of the zone or host is too long");
   }
@@ -136,7 +136,7 @@ Answer Topology::apply(const Bootstrap& command, Stamp at) {
   RETURN_IF_ERROR(check_bootstrap(command));
   if (bootstrapped()) {
     if (map_.settings.cluster_id == command.settings.cluster_id) {
-      return Success(Done{map_.generation});
+      return Success(EmptyResult{map_.generation});
     }
     return refuse(Code::kAlreadyExists, "a cluster with another id already exists");
   }
@@ -147,12 +147,12 @@ Answer Topology::apply(const Bootstrap& command, Stamp at) {
   std::sort(map_.nodes.begin(), map_.nodes.end(),
             [](const Node& a, const Node& b) { return a.id < b.id; });
   make_groups(command.groups);
-  const Placed placed = replan();
+  const PlacementResult placed = replan();
   for (Group& group : map_.groups) {
     // The initial placement becomes the Raft configuration with which every replica starts.
     group.birth = group.wanted;
   }
-  return Success(Done{placed.generation});
+  return Success(EmptyResult{placed.generation});
 }
 
 Answer Topology::apply(const AddNode& command, Stamp at) {
@@ -161,7 +161,7 @@ Answer Topology::apply(const AddNode& command, Stamp at) {
   // If this request is a retry, return the node id that the first attempt has assigned.
   if (const Node* known = joining_at(spec.addresses.raft);
       known != nullptr && (spec.id.none() || spec.id == known->id)) {
-    return Success(Added{known->id, map_.settings.cluster_id, map_.generation});
+    return Success(AddNodeResult{known->id, map_.settings.cluster_id, map_.generation});
   }
   RETURN_IF_ERROR(check_free(spec.addresses.raft, command.replaces));
   RETURN_IF_ERROR(check_new(spec));
@@ -180,8 +180,8 @@ Answer Topology::apply(const AddNode& command, Stamp at) {
   const NodeId id = node.id;
   map_.nodes.insert(place, std::move(node));
   forget_removed();
-  const Placed placed = replan();
-  return Success(Added{id, map_.settings.cluster_id, placed.generation});
+  const PlacementResult placed = replan();
+  return Success(AddNodeResult{id, map_.settings.cluster_id, placed.generation});
 }
 
 Answer Topology::apply(const ActivateNode& command, Stamp at) {
@@ -191,7 +191,7 @@ Answer Topology::apply(const ActivateNode& command, Stamp at) {
   if (node.state != NodeState::kJoining) {
     // The node was activated before. A repeated command must not cancel a drain that has begun
     // since.
-    return Success(Placed{0, 0, map_.generation});
+    return Success(PlacementResult{0, 0, map_.generation});
   }
   set_state(node, NodeState::kActive, at);
   node.dead = false;
@@ -201,7 +201,7 @@ Answer Topology::apply(const ActivateNode& command, Stamp at) {
   if (source != nullptr && source->state != NodeState::kRemoved) {
     hand_share(*source, node, at);
   }
-  const Placed placed = replan();
+  const PlacementResult placed = replan();
   remove_who_left(at);
   return Success(placed);
 }
@@ -217,7 +217,7 @@ Answer Topology::apply(const SetNodeAddresses& command, Stamp at) {
     node.changed_at = at;
     touch();
   }
-  return Success(Done{map_.generation});
+  return Success(EmptyResult{map_.generation});
 }
 
 Answer Topology::apply(const SetNodeWeight& command, Stamp at) {
@@ -232,7 +232,7 @@ Answer Topology::apply(const SetNodeWeight& command, Stamp at) {
     RETURN_IF_ERROR(may_lose(node));
   }
   if (node.weight == command.weight) {
-    return Success(Placed{0, 0, map_.generation});
+    return Success(PlacementResult{0, 0, map_.generation});
   }
   node.weight = command.weight;
   node.changed_at = at;
@@ -249,11 +249,11 @@ Answer Topology::apply(const DrainNode& command, Stamp at) {
   // the node came back, so the code below turns it into a regular drain.
   if (node.state == NodeState::kDraining && !node.evicted &&
       (node.leaving || !command.then_remove)) {
-    return Success(Placed{0, 0, map_.generation});
+    return Success(PlacementResult{0, 0, map_.generation});
   }
   set_state(node, NodeState::kDraining, at);
   node.leaving = node.leaving || command.then_remove;
-  const Placed placed = replan();
+  const PlacementResult placed = replan();
   remove_who_left(at);
   return Success(placed);
 }
@@ -266,7 +266,7 @@ Answer Topology::apply(const ResumeNode& command, Stamp at) {
     return refuse(Code::kPreconditionFailed, text(node.id) + " has not joined yet");
   }
   if (node.state == NodeState::kActive) {
-    return Success(Placed{0, 0, map_.generation});
+    return Success(PlacementResult{0, 0, map_.generation});
   }
   set_state(node, NodeState::kActive, at);
   return Success(replan());
@@ -279,7 +279,7 @@ Answer Topology::apply(const RemoveNode& command, Stamp at) {
     return refuse(Code::kNotFound, text(command.node) + " is not known");
   }
   if (node->state == NodeState::kRemoved) {
-    return Success(Placed{0, 0, map_.generation});
+    return Success(PlacementResult{0, 0, map_.generation});
   }
   const auto needing = std::count_if(map_.groups.begin(), map_.groups.end(),
                                      [&](const Group& group) { return needs(group, node->id); });
@@ -305,10 +305,10 @@ Answer Topology::apply(const ReplaceNode& command, Stamp at) {
     target.replaces = command.source;
     target.changed_at = at;
     touch();
-    return Success(Placed{0, 0, map_.generation});
+    return Success(PlacementResult{0, 0, map_.generation});
   }
   hand_share(*map_.node(command.source), target, at);
-  const Placed placed = replan();
+  const PlacementResult placed = replan();
   remove_who_left(at);
   return Success(placed);
 }
@@ -318,7 +318,7 @@ Answer Topology::apply(const SetNodeDead& command, Stamp at) {
   RETURN_IF_ERROR(found);
   Node& node = **found;
   if (node.dead == command.dead) {
-    return Success(Placed{0, 0, map_.generation});
+    return Success(PlacementResult{0, 0, map_.generation});
   }
   node.dead = command.dead;
   node.changed_at = at;
@@ -333,7 +333,7 @@ Answer Topology::apply(const SetNodeDead& command, Stamp at) {
 Answer Topology::apply(const SetReplication& command, Stamp) {
   RETURN_IF_ERROR(check_replication(command.replication));
   if (map_.settings.replication == command.replication) {
-    return Success(Placed{0, 0, map_.generation});
+    return Success(PlacementResult{0, 0, map_.generation});
   }
   map_.settings.replication = command.replication;
   return Success(replan());
@@ -362,17 +362,17 @@ Answer Topology::apply(const ReportGroups& command, Stamp at) {
     touch();
     remove_who_left(at);
   }
-  return Success(Done{map_.generation});
+  return Success(EmptyResult{map_.generation});
 }
 
 Answer Topology::apply(const Rebalance&, Stamp) {
-  const Map before = map_;
-  const Placed placed = replan();
+  const ClusterMap before = map_;
+  const PlacementResult placed = replan();
   if (placed.replicas_moved == 0 && placed.leaders_moved == 0) {
     // Nothing has changed, so undo the increment of the generation that replan() always makes.
     map_.generation = before.generation;
     ASSERT(map_ == before, "a rebalance without moves must not change the cluster map");
-    return Success(Placed{0, 0, map_.generation});
+    return Success(PlacementResult{0, 0, map_.generation});
   }
   return Success(placed);
 }
@@ -383,7 +383,7 @@ Answer Topology::apply(const SetNodeSite& command, Stamp at) {
   RETURN_IF_ERROR(found);
   Node& node = **found;
   if (node.site == command.site) {
-    return Success(Placed{0, 0, map_.generation});
+    return Success(PlacementResult{0, 0, map_.generation});
   }
   node.site = command.site;
   node.changed_at = at;
@@ -404,7 +404,7 @@ Answer Topology::apply(const SetLeaderZones& command, Stamp) {
     }
   }
   if (map_.settings.leader_zones == command.zones) {
-    return Success(Placed{0, 0, map_.generation});
+    return Success(PlacementResult{0, 0, map_.generation});
   }
   map_.settings.leader_zones = command.zones;
   return Success(replan());
@@ -427,7 +427,7 @@ namespace {
 // Returns the input for the placement functions, with the active nodes as candidates. Nodes of
 // weight zero hold no data groups, so they are included only if `meta` is set: they may still vote
 // in the meta group.
-PlacementRules rules_of(const Map& map, bool meta) {
+PlacementRules rules_of(const ClusterMap& map, bool meta) {
   PlacementRules rules;
   rules.seed = map.settings.cluster_id;
   rules.replication = map.settings.replication;
@@ -460,7 +460,7 @@ bool needs(const Group& group, NodeId node) {
 // of the nodes are dead. That suggests a network failure rather than broken machines, and copying
 // their data would overload the remaining nodes. Nodes that were already evicted count as dead
 // members until their replicas have moved.
-Status may_evict(const Map& map, NodeId id) {
+Status may_evict(const ClusterMap& map, NodeId id) {
   const Node* const node = map.node(id);
   if (node == nullptr || node->state != NodeState::kActive || !node->dead) {
     return refuse(Code::kPreconditionFailed, "only an active node that is dead can be evicted");
@@ -478,16 +478,16 @@ Status may_evict(const Map& map, NodeId id) {
     }
   }
   const PlacementRules all = rules_of(map, false);
-  std::vector<Candidate> living = all.nodes;
-  std::erase_if(living, [](const Candidate& each) { return !each.may_lead; });
+  std::vector<CandidateNode> living = all.nodes;
+  std::erase_if(living, [](const CandidateNode& each) { return !each.may_lead; });
   if (living.size() < all.replication) {
     return refuse(Code::kPreconditionFailed, "no other node is left to take its replicas");
   }
   if (3 * dead > members) {
     return refuse(Code::kPreconditionFailed, "more than a third of the nodes are dead");
   }
-  const Domains before(all.nodes, all.replication);
-  const Domains after(living, all.replication);
+  const FailureDomains before(all.nodes, all.replication);
+  const FailureDomains after(living, all.replication);
   if (after.in_zone_max() > before.in_zone_max() || after.on_host_max() > before.on_host_max()) {
     return refuse(Code::kPreconditionFailed,
                   "the other nodes have too few zones or hosts for its replicas");
@@ -669,9 +669,9 @@ void Topology::remove_who_left(Stamp at) {
   }
 }
 
-Placed Topology::replan() {
+PlacementResult Topology::replan() {
   replan_meta();
-  Placed placed = replan_data();
+  PlacementResult placed = replan_data();
   touch();
   placed.generation = map_.generation;
   return placed;
@@ -699,9 +699,9 @@ void Topology::replan_meta() {
   }
 }
 
-Placed Topology::replan_data() {
+PlacementResult Topology::replan_data() {
   const PlacementRules rules = rules_of(map_, false);
-  Placed placed;
+  PlacementResult placed;
   if (rules.nodes.empty() || map_.groups.empty()) {
     return placed;
   }
@@ -737,8 +737,8 @@ Placed Topology::replan_data() {
 // the highest configuration index determines the members, whatever its term: a deposed leader may
 // be the first to report a configuration that was committed during its term.
 bool Topology::merge_report(const GroupReport& report) {
-  Reported& known = map_.group(report.group)->reported;
-  const Reported& told = report.reported;
+  ReportedMembership& known = map_.group(report.group)->reported;
+  const ReportedMembership& told = report.reported;
   const bool first = known.term.none();
   bool changed = false;
   if (first || told.config_index > known.config_index) {

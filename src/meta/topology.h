@@ -39,12 +39,12 @@ class Topology {
   Answer apply(const SetLeaderZones& command, Stamp at);
   Answer apply(const EvictNode& command, Stamp at);
 
-  [[nodiscard]] const Map& map() const { return map_; }
+  [[nodiscard]] const ClusterMap& map() const { return map_; }
   [[nodiscard]] bool bootstrapped() const { return map_.settings.cluster_id != 0; }
   // Increments the map's generation (its version). The generation also covers users, tokens and
   // named objects such as keyspaces and queues, so call this function when any of them changes.
   void touch() { ++map_.generation; }
-  void restore(Map map) { map_ = std::move(map); }
+  void restore(ClusterMap map) { map_ = std::move(map); }
   void check_invariants() const;
 
  private:
@@ -60,12 +60,12 @@ class Topology {
   void forget_removed();
   void hand_share(Node& source, Node& target, Stamp at);
   void remove_who_left(Stamp at);
-  Placed replan();
+  PlacementResult replan();
   void replan_meta();
-  Placed replan_data();
+  PlacementResult replan_data();
   [[nodiscard]] bool merge_report(const GroupReport& report);
 
-  Map map_;
+  ClusterMap map_;
 };
 
 // Returns true if the node is a member of the group or is planned to become one. Such a node must
@@ -74,6 +74,6 @@ class Topology {
 [[nodiscard]] bool needs(const Group& group, NodeId node);
 // Returns ok if the dead node's replicas may be recreated on other nodes, and otherwise an error
 // that says why not.
-[[nodiscard]] Status may_evict(const Map& map, NodeId node);
+[[nodiscard]] Status may_evict(const ClusterMap& map, NodeId node);
 
 }  // namespace quorate::meta

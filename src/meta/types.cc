@@ -19,18 +19,20 @@ auto find_node(Nodes& nodes, NodeId id) {
 
 }  // namespace
 
-const Node* Map::node(NodeId id) const { return find_node(nodes, id); }
-Node* Map::node(NodeId id) { return find_node(nodes, id); }
+const Node* ClusterMap::node(NodeId id) const { return find_node(nodes, id); }
+Node* ClusterMap::node(NodeId id) { return find_node(nodes, id); }
 
-const Group* Map::group(GroupId id) const {
+const Group* ClusterMap::group(GroupId id) const {
   if (id.value() >= groups.size()) {
     return nullptr;
   }
   return &groups[id.value()];
 }
-Group* Map::group(GroupId id) { return id.value() < groups.size() ? &groups[id.value()] : nullptr; }
+Group* ClusterMap::group(GroupId id) {
+  return id.value() < groups.size() ? &groups[id.value()] : nullptr;
+}
 
-GroupId Map::group_of_slot(uint16_t slot) const {
+GroupId ClusterMap::group_of_slot(uint16_t slot) const {
   ASSERT(slot < kSlots && groups.size() > 1);
   // The groups' slot ranges are ascending, so a binary search works. The meta group comes first and
   // has an empty range.

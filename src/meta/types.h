@@ -58,11 +58,11 @@ struct Addresses {
 
 // The location of a node. Nodes in the same zone, or on the same host in that zone, may fail
 // together, so a group's replicas are spread over different ones. An empty string means unknown.
-struct Site {
+struct NodeLocation {
   std::string zone = {};
   std::string host = {};
 
-  auto operator<=>(const Site&) const = default;
+  auto operator<=>(const NodeLocation&) const = default;
   static void fields(auto& self, auto& io) {
     io("zone", self.zone);
     io("host", self.host);
@@ -75,7 +75,7 @@ inline constexpr uint32_t kWeightMax = 10'000;
 struct Node {
   NodeId id;
   Addresses addresses;
-  Site site;
+  NodeLocation site;
   uint32_t weight = kWeightDefault;  // the node's relative share of replicas and leaders; 0: none
   NodeState state = NodeState::kJoining;
   // The meta group's leader has had no heartbeat from the node for a long time.
@@ -117,7 +117,7 @@ struct Members {
 
 // Each group's leader reports its term and Raft membership to the meta group. This is the last such
 // report. The term is zero if there has been none yet.
-struct Reported {
+struct ReportedMembership {
   Term term;  // the term of the newest leader that has reported
   NodeId leader;
   // The log index of the Raft configuration in `members`. A new report from a leader replaces
@@ -125,7 +125,7 @@ struct Reported {
   Index config_index;
   Members members;
 
-  bool operator==(const Reported&) const = default;
+  bool operator==(const ReportedMembership&) const = default;
   static void fields(auto& self, auto& io) {
     io("term", self.term);
     io("leader", self.leader);
@@ -143,7 +143,7 @@ struct Group {
   std::vector<NodeId> learners;  // the wanted learners; in the meta group, all non-voters
   NodeId preferred;              // the node that should lead it; zero: no preference
   uint64_t epoch = 0;            // grows when wanted, learners or preferred change
-  Reported reported;
+  ReportedMembership reported;
 
   bool operator==(const Group&) const = default;
   static void fields(auto& self, auto& io) {
@@ -180,7 +180,7 @@ struct Settings {
 
 // The cluster map: everything that routing and placement need. Each node reads it from its own
 // replica of the meta group, so its copy may lag slightly.
-struct Map {
+struct ClusterMap {
   Settings settings;
   uint64_t generation = 0;    // grows with each change of the meta group's state
   NodeId ids_spent;           // the highest id of the removed nodes that were dropped from `nodes`
@@ -193,7 +193,7 @@ struct Map {
   [[nodiscard]] Group* group(GroupId id);
   [[nodiscard]] GroupId group_of_slot(uint16_t slot) const;
 
-  bool operator==(const Map&) const = default;
+  bool operator==(const ClusterMap&) const = default;
   static void fields(auto& self, auto& io) {
     io("settings", self.settings);
     io("generation", self.generation);
@@ -204,7 +204,7 @@ struct Map {
 };
 
 // A named object: a keyspace, a lock domain, a queue, a cache region, a stream job.
-struct Object {
+struct CatalogObject {
   ServiceId kind = {};
   std::string name;
   uint64_t id = 0;                  // never reused
@@ -212,7 +212,7 @@ struct Object {
   std::string options;              // in the service's own encoding
   Stamp created_at;
 
-  bool operator==(const Object&) const = default;
+  bool operator==(const CatalogObject&) const = default;
   static void fields(auto& self, auto& io) {
     io("kind", self.kind);
     io("name", self.name);

@@ -25,7 +25,7 @@ TEST_F(OneNode, a_log_that_lacks_committed_entries_stays_suspect_across_restarts
     sim::Disk disk(image_, life_);
     sim::Clock clock(clock_model_);
     sim::Timer timer(world_, clock_model_, life_);
-    const Result<wal::Wal::Opened> opened = wal::Wal::open(disk, clock, timer, options_.wal);
+    const Result<wal::Wal::OpenResult> opened = wal::Wal::open(disk, clock, timer, options_.wal);
     ASSERT_TRUE(opened.ok());
     opened->wal->append(kGroup, &state, {});
     opened->wal->flush([](const Status& status) { EXPECT_TRUE(status.ok()); });

@@ -23,7 +23,7 @@ uint64_t incarnation_at(const env::Clock& clock) {
 
 }  // namespace
 
-Result<std::unique_ptr<Node>> Node::open(const World& world, const Options& options) {
+Result<std::unique_ptr<Node>> Node::open(const Environment& world, const Options& options) {
   if (options.id.none()) {
     return Status(Code::kInvalidArgument, "the node id must be greater than zero");
   }
@@ -52,7 +52,7 @@ Result<std::unique_ptr<Node>> Node::open(const World& world, const Options& opti
 
 // Some data members receive references to other data members that are not constructed yet. A
 // constructor may store such a reference, but must not use it.
-Node::Node(const World& world, Options settings)
+Node::Node(const Environment& world, Options settings)
     : net_(world.net),
       options_(std::move(settings)),
       context_(world.clock, world.timer, options_),
@@ -137,12 +137,12 @@ uint8_t Node::meta_level() const {
 
 std::unique_ptr<Group> Node::make_group(GroupId id, uint64_t birth, const raft::Options& options,
                                         ReplicaState state) {
-  Group::Wiring wiring{.owner = replicas_,
-                       .log = {context_, storage_, outboxes_, flushes_},
-                       .turns = turns_,
-                       .peers = peers_,
-                       .router = requests_,
-                       .make_gate = [this](Group& group) { return cache_.make_gate(group); }};
+  Group::Dependencies wiring{.owner = replicas_,
+                             .log = {context_, storage_, outboxes_, flushes_},
+                             .turns = turns_,
+                             .peers = peers_,
+                             .router = requests_,
+                             .make_gate = [this](Group& group) { return cache_.make_gate(group); }};
   return std::make_unique<Group>(id, birth, options, std::move(state), std::move(wiring));
 }
 
@@ -245,11 +245,11 @@ void Node::complete_flush(bool has_groups) {
 
 // Tells the groups, and their leaders, that the entries of the completed flush are durable.
 void Node::acknowledge_flush() {
-  const std::vector<Flushes::Waiting>& covered = flushes_.covered().groups;
+  const std::vector<FlushQueue::WaitingGroup>& covered = flushes_.covered().groups;
   std::span<const raft::Message> messages = flushes_.covered().messages;
   for (size_t i = 0; i < covered.size(); ++i) {
     prefetch_for_work(covered.size(), i, [&](size_t n) { return group(covered[n].group); });
-    const Flushes::Waiting& waiting = covered[i];
+    const FlushQueue::WaitingGroup& waiting = covered[i];
     ASSERT(waiting.messages <= messages.size());
     // The replica may have been destroyed and recreated during the flush. The new replica does not
     // have the flushed entries, so it must not acknowledge them.
@@ -289,8 +289,8 @@ void Node::tick() {
 // after this node starts, its replicas may lack the newest entries, so the result is kUnknown until
 // they have caught up. This wait is skipped if a live peer already has a result, because
 // is_skewed_with() takes that peer's result into account.
-NodeReport::Timestamps Node::judge_timestamps() const {
-  using enum NodeReport::Timestamps;
+NodeReport::TimestampSkew Node::judge_timestamps() const {
+  using enum NodeReport::TimestampSkew;
   const bool is_informed = is_clock_skewed_.has_value() || peers_.has_live_peer_with(kCurrent) ||
                            peers_.has_live_peer_with(kAhead);
   const std::vector<GroupId> ids = replicas_.ids();
@@ -313,8 +313,8 @@ NodeReport::Timestamps Node::judge_timestamps() const {
 // Returns true if the cluster's time must be treated as wrong. `own` is the result of
 // judge_timestamps(). kUnknown counts as wrong only after a restart, because a new cluster has no
 // earlier log timestamps that could be ahead of the clock.
-bool Node::is_skewed_with(NodeReport::Timestamps own) const {
-  using enum NodeReport::Timestamps;
+bool Node::is_skewed_with(NodeReport::TimestampSkew own) const {
+  using enum NodeReport::TimestampSkew;
   return own == kAhead || (own == kUnknown && is_restarted_) || context_.clock.is_skewed() ||
          peers_.has_live_peer_with(kAhead);
 }
@@ -323,12 +323,12 @@ void Node::check_clock_skew() {
   // judge_timestamps() visits every group, and there may be thousands. So as long as it finds no
   // problem (kCurrent), it runs only at this interval, not with every heartbeat.
   constexpr Duration kJudgeInterval = Duration::millis(500);
-  NodeReport::Timestamps& own = peers_.own_report().timestamps;
-  if (own != NodeReport::Timestamps::kCurrent || context_.now >= judge_timestamps_at_) {
+  NodeReport::TimestampSkew& own = peers_.own_report().timestamps;
+  if (own != NodeReport::TimestampSkew::kCurrent || context_.now >= judge_timestamps_at_) {
     judge_timestamps_at_ = context_.now + kJudgeInterval;
     own = judge_timestamps();
   }
-  if (own != NodeReport::Timestamps::kUnknown) {
+  if (own != NodeReport::TimestampSkew::kUnknown) {
     is_clock_skewed_ = is_skewed_with(own);
   }
 }
@@ -353,7 +353,7 @@ void Node::beat() {
   // A leader with a hung disk must step down, because its heartbeats still prevent an election. The
   // disk counts as hung only if a quorum has committed entries that this node is still flushing.
   // Without that evidence, all disks may be slow, and another leader would be no faster.
-  const auto is_behind = [this](const Flushes::Waiting& waiting) {
+  const auto is_behind = [this](const FlushQueue::WaitingGroup& waiting) {
     const Group* const here = group(waiting.group);
     return here != nullptr && here->leads() && here->raft().commit() >= waiting.point.last;
   };
@@ -388,10 +388,10 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
   rpc::FrameReader reader(frame);
   // Decode in bounded chunks, because a frame may contain millions of empty items.
   constexpr size_t kItemsAtOnce = 256;
-  std::vector<rpc::Item> items = std::exchange(items_, {});
+  std::vector<rpc::FrameItem> items = std::exchange(items_, {});
   do {
     items.clear();
-    for (rpc::Item item; items.size() < kItemsAtOnce && reader.next(item);) {
+    for (rpc::FrameItem item; items.size() < kItemsAtOnce && reader.next(item);) {
       items.push_back(std::move(item));
     }
     const bool crowded = turns_.is_crowded(items.size());
@@ -412,7 +412,7 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
   turns_.schedule();
 }
 
-void Node::on_item(NodeId from, const rpc::Item& item) {
+void Node::on_item(NodeId from, const rpc::FrameItem& item) {
   const std::string_view bytes = item.bytes.view();
   switch (item.kind) {
     case rpc::ItemKind::kRaft: replicas_.on_raft_message(from, item.group, item.bytes); break;

@@ -3,19 +3,20 @@
 // connects them, and decides the order in which things happen. One iteration of the loop is called
 // a "turn".
 //
-//   frames, proposals, disk completions, timers       mark groups dirty (Turns)
+//   frames, proposals, disk completions, timers       mark groups dirty (TurnScheduler)
 //   turn():  work() of each dirty group               step Raft, collect its output
 //            send_and_flush()                         one frame per peer (PeerOutboxes); then one
 //                                                     write and one sync for all groups (Storage)
 //            apply_committed() of each dirty group    apply and respond (no peer waits for this)
 //   flushed(): on_persisted() of each flushed group   acknowledgements go out, commits advance
-//   tick(), beat()                                    timeouts (Ticks); heartbeats (Peers)
+//   tick(), beat()                                    timeouts (Ticker); heartbeats (Peers)
 //
 // Invariants:
-//   1. messages that depend on durability leave only after the flush that covers them (Flushes).
+//   1. messages that depend on durability leave only after the flush that covers them (FlushQueue).
 //   2. after a failed flush nothing is acknowledged any more: the node stops (failure()). It also
 //      stops if it cannot read a snapshot during installation, which leaves partial state behind.
-//   3. only Turns and Ticks keep pointers to groups across turns. Replicas::destroy() removes them.
+//   3. only TurnScheduler and Ticker keep pointers to groups across turns. Replicas::destroy()
+//      removes them.
 #pragma once
 
 #include <bitset>
@@ -48,11 +49,11 @@ namespace quorate::node {
 
 class Node final : public state::Proposer,
                    public env::NetHandler,
-                   private Turns::Owner,
-                   private Replicas::Host {
+                   private TurnScheduler::Delegate,
+                   private Replicas::Delegate {
  public:
   // Blocks while it reads the data directory and rebuilds every state machine.
-  [[nodiscard]] static Result<std::unique_ptr<Node>> open(const World& world,
+  [[nodiscard]] static Result<std::unique_ptr<Node>> open(const Environment& world,
                                                           const Options& options);
   ~Node() override;
   // Fails the requests that wait in this node's replicas. Afterwards the node may only be
@@ -111,7 +112,9 @@ class Node final : public state::Proposer,
   void set_memory_reserve(bool has_reserve) { has_memory_reserve_ = has_reserve; }
   void set_short_of_disk(ServiceSet services) { short_of_disk_ = services; }
   // Tells the peers whether this node's own memory is short.
-  void report_memory(const NodeReport::Memory& memory) { peers_.own_report().memory = memory; }
+  void report_memory(const NodeReport::MemoryPressure& memory) {
+    peers_.own_report().memory = memory;
+  }
   // Tells the peers whether this node's own disk is nearly full.
   void report_short_of_disk(bool is_short) { peers_.own_report().is_short_of_disk = is_short; }
 
@@ -126,12 +129,12 @@ class Node final : public state::Proposer,
   [[nodiscard]] Replicas& replicas() { return replicas_; }
   [[nodiscard]] const Replicas& replicas() const { return replicas_; }
   [[nodiscard]] Requests& requests() { return requests_; }
-  [[nodiscard]] Listeners& listeners() { return listeners_; }
+  [[nodiscard]] ApplyListeners& listeners() { return listeners_; }
   [[nodiscard]] const Peers& peers() const { return peers_; }
-  [[nodiscard]] const Founding& founding() const { return founding_; }
+  [[nodiscard]] const Bootstrapper& founding() const { return founding_; }
   [[nodiscard]] const Storage& storage() const { return storage_; }
   // Returns the interface for reads that may be served from this node's cache.
-  [[nodiscard]] Caching& cache() const { return caching_; }
+  [[nodiscard]] CacheProtocol& cache() const { return caching_; }
   // Returns the clock with which this node timestamps log entries. The expiry times that clients
   // see or set refer to this clock.
   [[nodiscard]] const ClusterClock& clock() const { return context_.clock; }
@@ -145,7 +148,7 @@ class Node final : public state::Proposer,
   [[nodiscard]] Duration flush_age() const { return flushes_.age(context_.clock.now()); }
   [[nodiscard]] const Counters& counters() const { return context_.counters; }
   [[nodiscard]] const WriteStalls& write_stalls() const { return context_.write_stalls; }
-  [[nodiscard]] const Retries& retries() const { return context_.retries; }
+  [[nodiscard]] const BackgroundFailures& retries() const { return context_.retries; }
   [[nodiscard]] std::optional<RequestTimeout> request_timeout() const {
     return context_.request_timeout;
   }
@@ -161,9 +164,9 @@ class Node final : public state::Proposer,
   [[nodiscard]] const meta::State* meta_state() const;
 
  private:
-  Node(const World& world, Options settings);
+  Node(const Environment& world, Options settings);
 
-  // The implementation of Replicas::Host.
+  // The implementation of Replicas::Delegate.
   std::unique_ptr<Group> make_group(GroupId id, uint64_t birth, const raft::Options& options,
                                     ReplicaState state) override;
   void on_role_changed(GroupId id) override;
@@ -179,9 +182,9 @@ class Node final : public state::Proposer,
   void tick();
   void beat();
   void check_clock_skew();
-  [[nodiscard]] NodeReport::Timestamps judge_timestamps() const;
-  [[nodiscard]] bool is_skewed_with(NodeReport::Timestamps own) const;
-  void on_item(NodeId from, const rpc::Item& item);
+  [[nodiscard]] NodeReport::TimestampSkew judge_timestamps() const;
+  [[nodiscard]] bool is_skewed_with(NodeReport::TimestampSkew own) const;
+  void on_item(NodeId from, const rpc::FrameItem& item);
   void on_resized();
   [[nodiscard]] uint8_t meta_level() const;
 
@@ -190,17 +193,17 @@ class Node final : public state::Proposer,
   Context context_;
   Storage storage_;  // outlives the groups, whose snapshots may be open
   Replicas replicas_;
-  Founding founding_;
+  Bootstrapper founding_;
   PeerOutboxes outboxes_;
   Peers peers_;
-  Ticks ticks_;
-  Flushes flushes_;
+  Ticker ticks_;
+  FlushQueue flushes_;
   FlushTimes flush_times_;
-  Listeners listeners_;
-  Turns turns_;
+  ApplyListeners listeners_;
+  TurnScheduler turns_;
   Requests requests_;
   NodeCache cache_;
-  Caching& caching_;  // owned by cache_
+  CacheProtocol& caching_;  // owned by cache_
   ServiceSet short_of_memory_;
   ServiceSet short_of_disk_;
   bool has_memory_reserve_ = true;
@@ -209,8 +212,8 @@ class Node final : public state::Proposer,
   // clock. Empty while the node is starting.
   std::optional<bool> is_clock_skewed_;
   Instant judge_timestamps_at_;
-  bool is_restarted_ = false;     // the data directory belonged to a cluster at the start
-  std::vector<rpc::Item> items_;  // scratch space for the frame being read
+  bool is_restarted_ = false;          // the data directory belonged to a cluster at the start
+  std::vector<rpc::FrameItem> items_;  // scratch space for the frame being read
   ObjectLifetime lifetime_;
 };
 

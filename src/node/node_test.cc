@@ -169,8 +169,8 @@ class Alarm : public kv::State {
   [[nodiscard]] Stamp next_due() const {
     return usage().keys == 1 ? Stamp::from_micros(1) : Stamp::never();
   }
-  [[nodiscard]] state::DueStep due_step(Stamp, const state::Heard&) const {
-    state::DueStep step;
+  [[nodiscard]] state::ExpiryStep due_step(Stamp, const state::HeartbeatView&) const {
+    state::ExpiryStep step;
     kv::encode(kv::Put{.key = "alarm", .value = "rang"}, step.command);
     return step;
   }

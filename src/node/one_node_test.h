@@ -26,7 +26,7 @@ namespace quorate::node {
 
 inline constexpr GroupId kGroup(1);
 
-class PoliteTimer final : public sim::Timer {
+class YieldCountingTimer final : public sim::Timer {
  public:
   using sim::Timer::Timer;
   void give_way() override { ++times_given_way; }
@@ -56,7 +56,7 @@ class OneNode : public ::testing::Test {
   Status start() {
     life_ = world_.begin_life();
     clock_ = std::make_unique<sim::Clock>(clock_model_);
-    timer_ = std::make_unique<PoliteTimer>(world_, clock_model_, life_);
+    timer_ = std::make_unique<YieldCountingTimer>(world_, clock_model_, life_);
     net_ = std::make_unique<sim::Net>(network_, NodeId(1), life_);
     disk_ = std::make_unique<sim::Disk>(image_, life_);
     Result<std::unique_ptr<Node>> opened =
@@ -172,11 +172,11 @@ class OneNode : public ::testing::Test {
   sim::Network network_{world_};
   sim::ClockModel clock_model_{world_};
   sim::DiskImage image_{world_};
-  sim::LifeId life_;
+  sim::IncarnationId life_;
   state::Registry registry_;
   Options options_;
   std::unique_ptr<sim::Clock> clock_;
-  std::unique_ptr<PoliteTimer> timer_;
+  std::unique_ptr<YieldCountingTimer> timer_;
   std::unique_ptr<sim::Net> net_;
   std::unique_ptr<sim::Disk> disk_;
   std::unique_ptr<Node> node_;

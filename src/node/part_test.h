@@ -11,7 +11,7 @@
 namespace quorate::node {
 
 // Returns an encoded command that sets the key.
-inline std::string put_of(std::string_view key, kv::Lifetime lifetime = {}) {
+inline std::string put_of(std::string_view key, kv::Expiration lifetime = {}) {
   std::string body;
   kv::encode(kv::Put{.key = key, .value = "v", .lifetime = lifetime}, body);
   return body;
@@ -41,7 +41,7 @@ class OnePart : public OneNode {
     return batch.build();
   }
 
-  const sim::LifeId own_life_ = world_.begin_life();
+  const sim::IncarnationId own_life_ = world_.begin_life();
   sim::Clock machine_clock_{clock_model_};
   sim::Timer own_timer_{world_, clock_model_, own_life_};
   sim::Disk own_disk_{image_, own_life_};
@@ -58,7 +58,7 @@ class OneLeader : public OneNode {
   Group& group() { return *node_->group(kGroup); }
   // A callback that adds "+" to the outcomes for a success, and "-" for an error.
   state::Done noted() {
-    return [this](const Status& status, std::string_view, const state::Origin&) {
+    return [this](const Status& status, std::string_view, const state::AnswerOrigin&) {
       outcomes_ += status.ok() ? "+" : "-";
     };
   }

@@ -30,7 +30,7 @@ meta::Members members_of(const raft::Config& config) {
   return {config.voters, config.outgoing, config.learners};
 }
 
-raft::ConfigChange change_of(const meta::Step& step) {
+raft::ConfigChange change_of(const meta::ReconcileStep& step) {
   raft::ConfigChange change;
   for (const meta::MemberChange& one : step.changes) {
     change.changes.push_back({static_cast<raft::ChangeKind>(one.kind), one.node});
@@ -49,7 +49,7 @@ bool is_as_wanted(const meta::Group& wanted, const raft::Node& raft) {
 // Returns the node that should lead the group, or zero if there is no preference. For a data group,
 // the cluster map names that node. For the meta group, it is the live voter whose zone comes first
 // in `leader_zones`, provided that this zone ranks above the current leader's zone.
-NodeId preferred_leader(const meta::Map& map, const meta::Group& wanted, NodeId leader) {
+NodeId preferred_leader(const meta::ClusterMap& map, const meta::Group& wanted, NodeId leader) {
   const meta::Node* best = map.node(leader);
   if (wanted.id != meta::kMetaGroup || best == nullptr) {
     return wanted.preferred;
@@ -66,7 +66,7 @@ NodeId preferred_leader(const meta::Map& map, const meta::Group& wanted, NodeId 
   return best->id == leader ? NodeId() : best->id;
 }
 
-bool is_balanced(const meta::Map& map, const meta::Group& wanted, NodeId leader) {
+bool is_balanced(const meta::ClusterMap& map, const meta::Group& wanted, NodeId leader) {
   const NodeId preferred = preferred_leader(map, wanted, leader);
   return preferred.none() || preferred == leader;
 }
@@ -135,7 +135,7 @@ void Placement::hurry() {
 
 const meta::State* Placement::state() const { return node_.meta_state(); }
 
-const meta::Map* Placement::map() const {
+const meta::ClusterMap* Placement::map() const {
   const meta::State* const known = state();
   if (known == nullptr) {
     return nullptr;
@@ -148,10 +148,10 @@ bool Placement::leads(GroupId group) const {
   return here != nullptr && here->leads();
 }
 
-meta::Reason Placement::reason(GroupId group) const {
+meta::StepReason Placement::reason(GroupId group) const {
   const auto found = led_.find(group);
   if (found == led_.end()) {
-    return meta::Reason::kAsWanted;
+    return meta::StepReason::kAsWanted;
   }
   return found->second.reason;
 }
@@ -169,7 +169,7 @@ void Placement::reconcile() {
     // that, because a removed node may get no more updates of the map.
     node_.replicas().give_up_leadership();
   }
-  const meta::Map* const map = this->map();
+  const meta::ClusterMap* const map = this->map();
   if (map == nullptr) {
     found_cluster();
     return;
@@ -196,7 +196,7 @@ void Placement::reconcile() {
 
 // ---- as any node -------------------------------------------------------------------------------
 
-void Placement::adopt(const meta::Map& map) {
+void Placement::adopt(const meta::ClusterMap& map) {
   generation_ = map.generation;
   hurry();
   adopt_peers(map);
@@ -221,7 +221,7 @@ void Placement::adopt(const meta::Map& map) {
   }
 }
 
-void Placement::adopt_peers(const meta::Map& map) {
+void Placement::adopt_peers(const meta::ClusterMap& map) {
   for (const meta::Node& peer : map.nodes) {
     if (peer.id == node_.id()) {
       continue;
@@ -236,7 +236,7 @@ void Placement::adopt_peers(const meta::Map& map) {
   }
 }
 
-void Placement::keep_replicas(const meta::Map& map) {
+void Placement::keep_replicas(const meta::ClusterMap& map) {
   std::vector<meta::LocalReplica> local;
   for (const GroupId id : node_.group_ids()) {
     const raft::Node& raft = node_.group(id)->raft();
@@ -256,7 +256,7 @@ void Placement::keep_replicas(const meta::Map& map) {
   leaving_ = std::move(leaving);
 }
 
-void Placement::destroy_due(const meta::Map& map) {
+void Placement::destroy_due(const meta::ClusterMap& map) {
   if (leaving_.empty()) {
     return;
   }
@@ -274,7 +274,7 @@ void Placement::destroy_due(const meta::Map& map) {
   }
 }
 
-void Placement::keep_self(const meta::Map& map) {
+void Placement::keep_self(const meta::ClusterMap& map) {
   const meta::Node* const self = map.node(node_.id());
   if (self == nullptr || self->state == meta::NodeState::kRemoved) {
     return;
@@ -291,7 +291,7 @@ void Placement::keep_self(const meta::Map& map) {
 }
 
 bool Placement::removed() const {
-  const meta::Map* const map = this->map();
+  const meta::ClusterMap* const map = this->map();
   const meta::Node* const self = map == nullptr ? nullptr : map->node(node_.id());
   return node_.peers().is_removed() ||
          (self != nullptr && self->state == meta::NodeState::kRemoved);
@@ -315,7 +315,7 @@ bool Placement::is_needed() const {
 }
 
 std::vector<NodeId> Placement::routes(GroupId id) const {
-  const meta::Map* const map = this->map();
+  const meta::ClusterMap* const map = this->map();
   const meta::Group* const group = map == nullptr ? nullptr : map->group(id);
   std::vector<NodeId> nodes;
   if (group == nullptr) {
@@ -340,15 +340,15 @@ std::vector<NodeId> Placement::routes(GroupId id) const {
 
 bool Placement::attend(const meta::Group& wanted, bool may_balance) {
   Group& group = *node_.group(wanted.id);
-  Led& led = led_[wanted.id];
+  LedGroup& led = led_[wanted.id];
   if (led.term != group.raft().term()) {
-    led = {group.raft().term(),    now_, Index(), Instant(), now_ + options_.balance_after,
-           meta::Reason::kAsWanted};
+    led = {group.raft().term(),        now_, Index(), Instant(), now_ + options_.balance_after,
+           meta::StepReason::kAsWanted};
   }
   note_report(wanted, group);
   const bool was_seen = !led.last_seen.none();
   const meta::LeaderView view = view_of(wanted, group, led, may_balance && now_ >= led.balance_at);
-  const meta::Step step = meta::next_step(wanted, view);
+  const meta::ReconcileStep step = meta::next_step(wanted, view);
   // A learner is promoted only once it has caught up, which means that it has reached `last_seen`,
   // a recent end of the leader's log. Update that index only every 1.5 round trips. Otherwise a
   // distant follower could never reach it under constant writes.
@@ -362,15 +362,15 @@ bool Placement::attend(const meta::Group& wanted, bool may_balance) {
   }
   execute_step(step, group, led);
   const bool told = reports_.empty() || reports_.back().group != wanted.id;
-  if (was_seen && step.reason == meta::Reason::kAsWanted && told) {
+  if (was_seen && step.reason == meta::StepReason::kAsWanted && told) {
     restless_.erase(wanted.id);
   }
-  return step.kind == meta::StepKind::kTransfer && step.reason == meta::Reason::kBalance;
+  return step.kind == meta::StepKind::kTransfer && step.reason == meta::StepReason::kBalance;
 }
 
 // Transfers a few leaderships to the nodes that the map prefers. It continues after the group that
 // the last call handled, so that a group that cannot be transferred does not starve the others.
-void Placement::balance(const meta::Map& map) {
+void Placement::balance(const meta::ClusterMap& map) {
   if (unbalanced_.empty() || now_ < next_balance_) {
     return;
   }
@@ -409,8 +409,8 @@ void Placement::balance(const meta::Map& map) {
   }
 }
 
-meta::LeaderView Placement::view_of(const meta::Group& wanted, const Group& group, const Led& led,
-                                    bool may_balance) const {
+meta::LeaderView Placement::view_of(const meta::Group& wanted, const Group& group,
+                                    const LedGroup& led, bool may_balance) const {
   const raft::Node& raft = group.raft();
   meta::LeaderView view;
   view.self = node_.id();
@@ -439,7 +439,7 @@ meta::LeaderView Placement::view_of(const meta::Group& wanted, const Group& grou
   return view;
 }
 
-void Placement::execute_step(const meta::Step& step, Group& group, Led& led) {
+void Placement::execute_step(const meta::ReconcileStep& step, Group& group, LedGroup& led) {
   switch (step.kind) {
     case meta::StepKind::kNone: return;
     case meta::StepKind::kChange:
@@ -449,7 +449,7 @@ void Placement::execute_step(const meta::Step& step, Group& group, Led& led) {
       hurry();
       return;
     case meta::StepKind::kTransfer:
-      if (step.reason == meta::Reason::kBalance) {
+      if (step.reason == meta::StepReason::kBalance) {
         led.balance_at = now_ + options_.balance_after;
       }
       (void)group.transfer(step.target);
@@ -459,7 +459,7 @@ void Placement::execute_step(const meta::Step& step, Group& group, Led& led) {
 
 void Placement::note_report(const meta::Group& wanted, const Group& group) {
   const raft::Node& raft = group.raft();
-  const meta::Reported& known = wanted.reported;
+  const meta::ReportedMembership& known = wanted.reported;
   const bool is_newer = raft.term() > known.term || raft.config_index() > known.config_index;
   if (is_newer && is_settled(raft) && reports_.size() < limits::kBatchItemsMax) {
     reports_.push_back(
@@ -507,7 +507,7 @@ void Placement::found_cluster() {
   }
 }
 
-void Placement::watch_nodes(const meta::Map& map) {
+void Placement::watch_nodes(const meta::ClusterMap& map) {
   if (!leads(meta::kMetaGroup)) {
     health_.clear();
     return;
@@ -537,7 +537,7 @@ void Placement::watch_nodes(const meta::Map& map) {
 // Nothing is evicted until every node's `dead` flag in the cluster map is up to date. Otherwise
 // may_evict(), which sees only the map, could count on nodes that a network partition has just cut
 // off.
-void Placement::evict(const meta::Map& map) {
+void Placement::evict(const meta::ClusterMap& map) {
   const bool is_map_behind = std::ranges::any_of(map.nodes, [this](const meta::Node& node) {
     const bool is_watched =
         node.state == meta::NodeState::kActive || node.state == meta::NodeState::kDraining;
@@ -583,7 +583,7 @@ void Placement::note(const meta::Answer& answer) {
 // group's log. The no-op also locks out older releases: an old node halts when it reaches that
 // entry, even if the node started with an empty data directory.
 void Placement::finalize_upgrade(Done done) {
-  const meta::Map* const known = map();
+  const meta::ClusterMap* const known = map();
   if (known == nullptr) {
     return done(Status(Code::kUnavailable, "this node has not loaded the cluster map yet"));
   }
@@ -630,7 +630,7 @@ void Placement::propose_at_level(const meta::Command& command, uint8_t level, Do
        .level = level,
        .is_internal = is_internal},
       lifetime_.guard([done = std::move(done)](const Status& status, std::string_view answer,
-                                               const state::Origin&) mutable {
+                                               const state::AnswerOrigin&) mutable {
         done(status.ok() ? meta::decode_answer(answer) : meta::Answer(status));
       }));
 }

@@ -49,7 +49,7 @@ struct PlacementOptions {
   // The addresses at which other nodes reach this node. If empty, the addresses in the cluster map
   // stay unchanged.
   meta::Addresses self;
-  meta::Site site;
+  meta::NodeLocation site;
   Duration reconcile_interval = Duration::millis(100);
   Duration hurry_interval = Duration::millis(10);
   // The leader of group 0 marks a node as dead after missing its heartbeats for dead_after, and as
@@ -84,7 +84,7 @@ class Placement {
 
   // Returns the cluster map from this node's replica of group 0, or null if this node has no map
   // yet. The pointer is valid only until the event loop continues.
-  [[nodiscard]] const meta::Map* map() const;
+  [[nodiscard]] const meta::ClusterMap* map() const;
   // Like map(), but returns the whole state of the meta group, including users and the catalogue.
   [[nodiscard]] const meta::State* state() const;
   // Sends a command to the meta group, wherever its leader is. For `is_internal`, see
@@ -95,7 +95,7 @@ class Placement {
   void finalize_upgrade(Done done);
   // Returns the reason why `group`, which this node leads, does not have its wanted placement.
   // Returns kAsWanted if the placement is correct.
-  [[nodiscard]] meta::Reason reason(GroupId group) const;
+  [[nodiscard]] meta::StepReason reason(GroupId group) const;
   // True if this node has been removed from the cluster. It learns of its removal from its own copy
   // of the cluster map, or from a peer's message.
   [[nodiscard]] bool removed() const;
@@ -111,13 +111,13 @@ class Placement {
   }
 
  private:
-  struct Led {
+  struct LedGroup {
     Term term;
     Instant since;
     Index last_seen;  // the leader's last index at an earlier pass; see view_of()
     Instant seen_at;
     Instant balance_at;
-    meta::Reason reason = meta::Reason::kAsWanted;
+    meta::StepReason reason = meta::StepReason::kAsWanted;
   };
   struct Health {
     bool alive = false;
@@ -127,24 +127,24 @@ class Placement {
   void reconcile();
   // Runs the reconcile passes more often for a while, because more placement changes are likely.
   void hurry();
-  void adopt(const meta::Map& map);
-  void adopt_peers(const meta::Map& map);
-  void keep_replicas(const meta::Map& map);
-  void destroy_due(const meta::Map& map);
+  void adopt(const meta::ClusterMap& map);
+  void adopt_peers(const meta::ClusterMap& map);
+  void keep_replicas(const meta::ClusterMap& map);
+  void destroy_due(const meta::ClusterMap& map);
   // Takes the next step towards the wanted placement for a group that this node leads. Returns true
   // if that step is a leadership transfer to balance the leaders.
   bool attend(const meta::Group& wanted, bool may_balance);
-  void balance(const meta::Map& map);
+  void balance(const meta::ClusterMap& map);
   [[nodiscard]] meta::LeaderView view_of(const meta::Group& wanted, const Group& group,
-                                         const Led& led, bool may_balance) const;
-  void execute_step(const meta::Step& step, Group& group, Led& led);
+                                         const LedGroup& led, bool may_balance) const;
+  void execute_step(const meta::ReconcileStep& step, Group& group, LedGroup& led);
   void note_report(const meta::Group& wanted, const Group& group);
   void send_reports();
   void found_cluster();
-  void keep_self(const meta::Map& map);
+  void keep_self(const meta::ClusterMap& map);
   [[nodiscard]] bool is_needed() const;
-  void watch_nodes(const meta::Map& map);
-  void evict(const meta::Map& map);
+  void watch_nodes(const meta::ClusterMap& map);
+  void evict(const meta::ClusterMap& map);
   void say(const meta::Command& command);
   void propose_at_level(const meta::Command& command, uint8_t level, Done done,
                         bool is_internal = false);
@@ -174,7 +174,7 @@ class Placement {
   std::set<GroupId> unbalanced_;  // groups led here whose preferred leader is another node
   GroupId balanced_last_;         // the next balance() continues after this group
   std::set<NodeId> arriving_;     // nodes that still wait for replicas
-  std::map<GroupId, Led> led_;
+  std::map<GroupId, LedGroup> led_;
   std::map<GroupId, Instant> leaving_;  // replicas that may be destroyed, and since when
   std::map<NodeId, Health> health_;
   Instant next_balance_;

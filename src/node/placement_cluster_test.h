@@ -29,7 +29,7 @@ struct Machine {
 
   sim::ClockModel clock_model;
   sim::DiskImage image;
-  sim::LifeId life;
+  sim::IncarnationId life;
   state::Registry registry;
   std::unique_ptr<sim::Clock> clock;
   std::unique_ptr<sim::Timer> timer;
@@ -158,11 +158,12 @@ class TestCluster {
     kv::Put put;
     put.key = key;
     put.value = std::string_view("0123456789012345678901234567890123456789").substr(0, 32);
-    machines_.at(at)->kv->write(put, {}, [this, key](const auto& result, const state::Origin&) {
-      if (result.ok()) {
-        answered_.push_back(key);
-      }
-    });
+    machines_.at(at)->kv->write(put, {},
+                                [this, key](const auto& result, const state::AnswerOrigin&) {
+                                  if (result.ok()) {
+                                    answered_.push_back(key);
+                                  }
+                                });
   }
 
   // Reads all acknowledged keys through node `at`, and describes those that are missing.
@@ -190,17 +191,19 @@ class TestCluster {
     return answer ? *answer : meta::Answer(Status(Code::kTimeout, "no answer"));
   }
 
-  [[nodiscard]] const meta::Map* map(NodeId id) const { return machines_.at(id)->placement->map(); }
+  [[nodiscard]] const meta::ClusterMap* map(NodeId id) const {
+    return machines_.at(id)->placement->map();
+  }
 
   // Returns an empty string if all running members agree on the map, the placement has converged,
   // and each node holds the replicas that it should. Otherwise describes what is left.
   [[nodiscard]] std::string unfinished() const {
-    const meta::Map* first = nullptr;
+    const meta::ClusterMap* first = nullptr;
     for (const auto& [id, machine] : machines_) {
       if (machine->node == nullptr || removed_.contains(id)) {
         continue;
       }
-      const meta::Map* seen = machine->placement->map();
+      const meta::ClusterMap* seen = machine->placement->map();
       const std::string who = "node " + std::to_string(id.value());
       if (seen == nullptr) {
         return who + " has no map";

@@ -120,7 +120,7 @@ TEST_F(UpgradeTest, a_node_that_does_not_know_the_format_level_yet_gives_a_retry
     command.level = level;
     Code code = Code::kOk;
     machines_.at(NodeId(1))->node->propose(
-        command, [&](const Status& status, std::string_view, const state::Origin&) {
+        command, [&](const Status& status, std::string_view, const state::AnswerOrigin&) {
           code = status.code();
         });
     return code;
@@ -502,7 +502,7 @@ TEST_F(PlacementTest, an_idle_cluster_sends_no_placement_commands) {
 // Makes nodes join, leave, crash and restart in any order while a client writes.
 void disturb(TestCluster& cluster, std::set<NodeId>& down, uint32_t& next) {
   Prng& prng = cluster.world_.prng();
-  const meta::Map* map = cluster.map(NodeId(1));
+  const meta::ClusterMap* map = cluster.map(NodeId(1));
   if (map == nullptr) {
     return;
   }

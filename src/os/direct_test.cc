@@ -19,7 +19,7 @@ namespace {
 
 using EngineKind = Disk::EngineKind;
 using env::OpenMode;
-using env::Sync;
+using env::SyncMode;
 
 constexpr size_t kBlock = env::File::kBlockBytes;
 
@@ -47,7 +47,7 @@ class PastCacheTest : public ::testing::TestWithParam<EngineKind> {
     file_ = disk_->open("log", OpenMode::kCreate).value();
   }
 
-  void write(uint64_t offset, const std::string& bytes, Sync sync) {
+  void write(uint64_t offset, const std::string& bytes, SyncMode sync) {
     bool done = false;
     file_->write(offset, {bytes}, sync, [&done](const Status& status) {
       EXPECT_TRUE(status.ok()) << status.to_string();
@@ -67,7 +67,7 @@ class PastCacheTest : public ::testing::TestWithParam<EngineKind> {
   }
 
   // Makes a synced write through the page cache, which leaves no unsynced data.
-  void prefill(size_t size) { write(0, std::string(size, '.'), Sync::kData); }
+  void prefill(size_t size) { write(0, std::string(size, '.'), SyncMode::kData); }
 
   Loop loop_;
   std::string root_;
@@ -99,7 +99,7 @@ TEST_P(PastCacheTest, direct_and_buffered_writes_can_be_mixed) {
       ASSERT_TRUE(file_->write_now(begin, bytes).ok());
       ASSERT_TRUE(prng.below(2) == 0 || file_->sync_now().ok());
     } else {
-      write(begin, bytes, how == 1 ? Sync::kNone : Sync::kData);
+      write(begin, bytes, how == 1 ? SyncMode::kNone : SyncMode::kData);
     }
     model.replace(begin, bytes.size(), bytes);
     ASSERT_EQ(content(), model) << "after write " << i;
@@ -113,7 +113,7 @@ TEST_P(PastCacheTest, a_read_sees_a_write_that_is_under_way) {
   prefill(4 * kBlock);
   const std::string bytes(2 * kBlock - 100, 'x');
   bool done = false;
-  file_->write(100, {bytes}, Sync::kData, [&done](const Status&) { done = true; });
+  file_->write(100, {bytes}, SyncMode::kData, [&done](const Status&) { done = true; });
   loop_.turn();
   const std::string expected = std::string(100, '.') + bytes + std::string(2 * kBlock, '.');
   EXPECT_EQ(content(), expected);
@@ -130,7 +130,7 @@ TEST_P(PastCacheTest, a_write_in_flight_completes_when_the_disk_is_closed) {
   prefill(40 * kBlock);
   for (int round = 0; round < 20; ++round) {
     const std::string bytes(30 * kBlock - 7, static_cast<char>('a' + round));
-    file_->write(7, {bytes}, Sync::kData, [](const Status&) {});
+    file_->write(7, {bytes}, SyncMode::kData, [](const Status&) {});
     loop_.turn();
     file_.reset();
     disk_.reset();
@@ -145,14 +145,14 @@ TEST_P(PastCacheTest, a_write_in_flight_completes_when_the_disk_is_closed) {
 TEST_P(PastCacheTest, direct_io_is_not_used_while_buffered_writes_are_unsynced) {
   prefill(4 * kBlock);
   const std::string block(kBlock, 'b');
-  write(0, block, Sync::kNone);
+  write(0, block, SyncMode::kNone);
   const uint64_t before = disk_->counters().past_cache;
-  write(kBlock, block, Sync::kData);
+  write(kBlock, block, SyncMode::kData);
   EXPECT_EQ(disk_->counters().past_cache, before);
-  write(2 * kBlock, block, Sync::kData);
+  write(2 * kBlock, block, SyncMode::kData);
   EXPECT_EQ(disk_->counters().past_cache, before + (allows_direct_ ? 1 : 0));
   ASSERT_TRUE(file_->write_now(0, "now").ok());
-  write(3 * kBlock, block, Sync::kData);
+  write(3 * kBlock, block, SyncMode::kData);
   EXPECT_EQ(disk_->counters().past_cache, before + (allows_direct_ ? 1 : 0));
 }
 
@@ -178,7 +178,7 @@ class LaidTest : public ::testing::Test {
   void TearDown() override { ::unlink(path_.c_str()); }
 
   [[nodiscard]] bool lay() {
-    file_->queued.push_back({0, {block_}, Sync::kData, nullptr, Status()});
+    file_->queued.push_back({0, {block_}, SyncMode::kData, nullptr, Status()});
     const bool laid = file_->lay_batch();
     file_->running.clear();
     file_->queued.clear();

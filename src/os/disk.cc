@@ -144,7 +144,7 @@ Status rename_below(int root, const std::string& source, const std::string& targ
 }  // namespace
 
 Disk::Disk(Loop& loop, int root, int lock)
-    : loop_(loop), root_(root), lock_(lock), side_(std::make_shared<Side>(loop)) {}
+    : loop_(loop), root_(root), lock_(lock), side_(std::make_shared<BackgroundThread>(loop)) {}
 
 Result<std::unique_ptr<Disk>> Disk::open(Loop& loop, const std::string& root, Options options) {
   RETURN_IF_ERROR(make_directories(root));
@@ -159,7 +159,7 @@ Result<std::unique_ptr<Disk>> Disk::open(Loop& loop, const std::string& root, Op
   }
   std::unique_ptr<Disk> disk(new Disk(loop, directory, *lock));
   if (options.engine != EngineKind::kPlain) {
-    Result<std::shared_ptr<Engine>> engine =
+    Result<std::shared_ptr<IoEngine>> engine =
         make_uring_engine(loop, options.engine == EngineKind::kUring);
     if (engine.ok()) {
       disk->engine_ = std::move(engine).value();
@@ -175,7 +175,7 @@ Disk::~Disk() {
   engine_->close();
   loop_.cancel(pause_);
   side_.reset();
-  for (const Leaving& file : leaving_) {
+  for (const UnlinkedFile& file : leaving_) {
     ::close(file.descriptor);
   }
   for (const auto& [path, descriptor] : directories_) {
@@ -288,7 +288,7 @@ Status Disk::remove(const std::string& path) {
 }
 
 void Disk::give_back() {
-  Leaving file = leaving_.front();
+  UnlinkedFile file = leaving_.front();
   if (file.size != 0) {
     file.size = (file.size - 1) / kLeavingPieceBytes * kLeavingPieceBytes;
   }

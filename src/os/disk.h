@@ -56,11 +56,11 @@ class Disk final : public env::Disk {
 
   // The engine in use. It differs from the requested one if the kernel forbids io_uring.
   [[nodiscard]] EngineKind engine() const { return kind_; }
-  [[nodiscard]] const Engine::Counters& counters() const { return engine_->counters(); }
+  [[nodiscard]] const IoEngine::Counters& counters() const { return engine_->counters(); }
 
  private:
   // A large unlinked file. Its space is freed gradually, so as not to stall the disk.
-  struct Leaving {
+  struct UnlinkedFile {
     int descriptor;
     uint64_t size;
   };
@@ -79,9 +79,9 @@ class Disk final : public env::Disk {
   // no free descriptor. Otherwise a rename could succeed and then not be made durable.
   std::map<std::string, int> directories_;
   EngineKind kind_ = EngineKind::kPlain;
-  std::shared_ptr<Engine> engine_;
-  std::shared_ptr<Side> side_;
-  std::deque<Leaving> leaving_;
+  std::shared_ptr<IoEngine> engine_;
+  std::shared_ptr<BackgroundThread> side_;
+  std::deque<UnlinkedFile> leaving_;
   bool gives_back_ = false;  // give_back() is running or scheduled
   env::TimerId pause_ = env::TimerId::kNone;
 };

@@ -23,7 +23,7 @@ namespace {
 
 using EngineKind = Disk::EngineKind;
 using env::OpenMode;
-using env::Sync;
+using env::SyncMode;
 
 class DiskTest : public ::testing::TestWithParam<EngineKind> {
  protected:
@@ -75,7 +75,7 @@ TEST_P(DiskTest, a_write_completes_in_the_loop_and_never_inside_the_call) {
   const std::unique_ptr<env::File> file = open_file("log");
   bool done = false;
   const std::string bytes = "hello";
-  file->write(3, {bytes, " ", "world"}, Sync::kData, [&](Status status) {
+  file->write(3, {bytes, " ", "world"}, SyncMode::kData, [&](Status status) {
     EXPECT_TRUE(status.ok()) << status.to_string();
     done = true;
   });
@@ -88,7 +88,7 @@ TEST_P(DiskTest, callbacks_of_a_file_come_in_the_order_of_submission) {
   const std::unique_ptr<env::File> file = open_file("log");
   std::vector<int> order;
   std::function<void(int)> submit = [&](int i) {
-    file->write(static_cast<uint64_t>(i), {"x"}, i % 3 == 0 ? Sync::kData : Sync::kNone,
+    file->write(static_cast<uint64_t>(i), {"x"}, i % 3 == 0 ? SyncMode::kData : SyncMode::kNone,
                 [&, i](Status status) {
                   EXPECT_TRUE(status.ok());
                   order.push_back(i);
@@ -112,7 +112,7 @@ TEST_P(DiskTest, writes_of_one_loop_iteration_share_one_sync) {
   const std::unique_ptr<env::File> file = open_file("log");
   int done = 0;
   for (int i = 0; i < 50; ++i) {
-    file->write(static_cast<uint64_t>(i), {"x"}, Sync::kData, [&](Status) { ++done; });
+    file->write(static_cast<uint64_t>(i), {"x"}, SyncMode::kData, [&](Status) { ++done; });
   }
   turn_until([&] { return done == 50; });
   EXPECT_EQ(disk_->counters().writes, 50u);
@@ -125,7 +125,7 @@ TEST_P(DiskTest, many_files_are_written_in_one_loop_iteration) {
   size_t done = 0;
   for (int i = 0; i < 100; ++i) {
     files.push_back(open_file("file-" + std::to_string(i)));
-    files.back()->write(0, {"content"}, Sync::kData, [&](Status status) {
+    files.back()->write(0, {"content"}, SyncMode::kData, [&](Status status) {
       EXPECT_TRUE(status.ok());
       ++done;
     });
@@ -141,7 +141,7 @@ TEST_P(DiskTest, a_write_of_very_many_pieces_arrives_whole) {
   const std::vector<std::string> source(5000, "piece.");
   const std::vector<std::string_view> pieces(source.begin(), source.end());
   bool done = false;
-  file->write(0, pieces, Sync::kNone, [&](Status status) { done = status.ok(); });
+  file->write(0, pieces, SyncMode::kNone, [&](Status status) { done = status.ok(); });
   turn_until([&] { return done; });
   EXPECT_EQ(content(*file).size(), 30'000u);
 }
@@ -149,12 +149,12 @@ TEST_P(DiskTest, a_write_of_very_many_pieces_arrives_whole) {
 TEST_P(DiskTest, a_closed_file_never_calls_back) {
   std::unique_ptr<env::File> file = open_file("log");
   const std::unique_ptr<env::File> other = open_file("other");
-  file->write(0, {"queued"}, Sync::kData, [](Status) { FAIL() << "the file is gone"; });
+  file->write(0, {"queued"}, SyncMode::kData, [](Status) { FAIL() << "the file is gone"; });
   if (GetParam() != EngineKind::kPlain) {
     loop_.turn();  // the sync is in flight when the file is closed
   }
   bool done = false;
-  other->write(0, {"x"}, Sync::kData, [&](Status) { done = true; });
+  other->write(0, {"x"}, SyncMode::kData, [&](Status) { done = true; });
   file.reset();
   turn_until([&] { return done; });
 }
@@ -163,7 +163,7 @@ TEST_P(DiskTest, a_callback_may_close_its_own_file_and_the_disk) {
   std::unique_ptr<env::File> file = open_file("log");
   int calls = 0;
   for (int i = 0; i < 2; ++i) {
-    file->write(0, {"x"}, Sync::kData, [&](Status) {
+    file->write(0, {"x"}, SyncMode::kData, [&](Status) {
       ++calls;
       file.reset();
       disk_.reset();
@@ -176,9 +176,9 @@ TEST_P(DiskTest, a_callback_may_close_its_own_file_and_the_disk) {
 
 TEST_P(DiskTest, a_file_that_outlives_its_disk_never_calls_back) {
   const std::unique_ptr<env::File> file = open_file("log");
-  file->write(0, {"x"}, Sync::kData, [](Status) { FAIL() << "the disk is gone"; });
+  file->write(0, {"x"}, SyncMode::kData, [](Status) { FAIL() << "the disk is gone"; });
   disk_.reset();
-  file->write(0, {"x"}, Sync::kData, [](Status) { FAIL() << "the disk is gone"; });
+  file->write(0, {"x"}, SyncMode::kData, [](Status) { FAIL() << "the disk is gone"; });
   for (int i = 0; i < 10; ++i) {
     loop_.turn();
   }
@@ -191,11 +191,11 @@ TEST_P(DiskTest, a_failed_write_says_why_and_its_neighbours_succeed) {
   ASSERT_TRUE(reader.ok());
   const std::unique_ptr<env::File> file = open_file("good");
   std::vector<Code> codes;
-  (*reader)->write(0, {"x"}, Sync::kData, [&](Status status) {
+  (*reader)->write(0, {"x"}, SyncMode::kData, [&](Status status) {
     EXPECT_NE(status.message().find("Bad file descriptor"), std::string::npos);
     codes.push_back(status.code());
   });
-  file->write(0, {"x"}, Sync::kData, [&](Status status) { codes.push_back(status.code()); });
+  file->write(0, {"x"}, SyncMode::kData, [&](Status status) { codes.push_back(status.code()); });
   turn_until([&] { return codes.size() == 2; });
   EXPECT_EQ(codes[0] == Code::kOk, codes[1] != Code::kOk);
   EXPECT_EQ(disk_->counters().failures, 1u);
@@ -212,8 +212,9 @@ TEST_P(DiskTest, a_full_file_system_is_resource_exhausted) {
     const std::unique_ptr<env::File> file = open_file("tiny/log");
     EXPECT_EQ(file->write_now(0, big).code(), Code::kResourceExhausted);
     std::vector<Code> codes;
-    file->write(0, {big}, Sync::kData, [&](Status status) { codes.push_back(status.code()); });
-    file->write(0, {"small"}, Sync::kData, [&](Status status) { codes.push_back(status.code()); });
+    file->write(0, {big}, SyncMode::kData, [&](Status status) { codes.push_back(status.code()); });
+    file->write(0, {"small"}, SyncMode::kData,
+                [&](Status status) { codes.push_back(status.code()); });
     turn_until([&] { return codes.size() == 2; });
     EXPECT_EQ(codes, (std::vector<Code>{Code::kResourceExhausted, Code::kOk}));
   }
@@ -254,7 +255,7 @@ TEST_P(DiskTest, a_large_file_is_unlinked_at_once_and_its_space_is_freed_soon) {
   const std::string bytes(3 * 1024 * 1024, 'x');
   std::unique_ptr<env::File> file = open_file("large");
   bool written = false;
-  file->write(0, {bytes}, Sync::kData, [&](const Status& status) { written = status.ok(); });
+  file->write(0, {bytes}, SyncMode::kData, [&](const Status& status) { written = status.ok(); });
   turn_until([&] { return written; });
   file.reset();
   for (int round = 0; round < 2; ++round) {
@@ -418,8 +419,8 @@ TEST_P(DiskTest, zero_filling_runs_in_the_background_and_completes_on_the_loop) 
     EXPECT_TRUE(status.ok()) << status.to_string();
     ++done;
   };
-  file->zero(0, env::File::kBlockBytes, Sync::kNone, count);
-  file->zero(8192, 100, Sync::kData, count);  // less than a block: through the cache
+  file->zero(0, env::File::kBlockBytes, SyncMode::kNone, count);
+  file->zero(8192, 100, SyncMode::kData, count);  // less than a block: through the cache
   EXPECT_EQ(done, 0) << "never inside the call";
   turn_until([&] { return done == 2; });
   std::string expected(20'000, 'x');
@@ -431,7 +432,7 @@ TEST_P(DiskTest, zero_filling_runs_in_the_background_and_completes_on_the_loop) 
 TEST_P(DiskTest, zero_filling_does_not_call_back_after_the_file_is_closed) {
   std::unique_ptr<env::File> file = open_file("ahead");
   bool heard = false;
-  file->zero(0, env::File::kBlockBytes, Sync::kData, [&heard](Status) { heard = true; });
+  file->zero(0, env::File::kBlockBytes, SyncMode::kData, [&heard](Status) { heard = true; });
   file.reset();
   disk_.reset();  // waits for the thread
   loop_.turn();
@@ -453,12 +454,13 @@ TEST_P(DiskTest, a_background_write_stores_all_bytes_and_completes_on_the_loop) 
       bytes[i] = static_cast<char>((i * 31 + blocks) >> (i % 3));
     }
     const int before = done;
-    file->write_aside(expected.size(), bytes, blocks == 1 ? Sync::kNone : Sync::kData, count);
+    file->write_aside(expected.size(), bytes, blocks == 1 ? SyncMode::kNone : SyncMode::kData,
+                      count);
     EXPECT_EQ(done, before) << "never inside the call";
     turn_until([&] { return done == before + 1; });
     expected += bytes;
   }
-  file->write(expected.size(), {"the end"}, Sync::kData, count);
+  file->write(expected.size(), {"the end"}, SyncMode::kData, count);
   turn_until([&] { return done == 5; });
   EXPECT_TRUE(content(*file) == expected + "the end");
 }
@@ -470,7 +472,7 @@ TEST_P(DiskTest, discarding_blocks_frees_their_space) {
   ASSERT_TRUE(file->sync_now().ok());
   file->discard(16 * kPage, 32 * kPage);
   bool done = false;  // set by a job queued after the discard
-  file->write_aside(64 * kPage, "", Sync::kData, [&done](const Status&) { done = true; });
+  file->write_aside(64 * kPage, "", SyncMode::kData, [&done](const Status&) { done = true; });
   turn_until([&] { return done; });
   struct stat status {};
   ASSERT_EQ(::stat((root_ + "/holes").c_str(), &status), 0);
@@ -482,7 +484,7 @@ TEST_P(DiskTest, discarding_blocks_frees_their_space) {
 TEST_P(DiskTest, a_background_write_does_not_call_back_after_the_file_is_closed) {
   std::unique_ptr<env::File> file = open_file("aside");
   bool heard = false;
-  file->write_aside(0, std::string(env::File::kBlockBytes, 'x'), Sync::kData,
+  file->write_aside(0, std::string(env::File::kBlockBytes, 'x'), SyncMode::kData,
                     [&heard](Status) { heard = true; });
   file.reset();
   disk_.reset();  // waits for the thread
@@ -498,11 +500,11 @@ TEST_P(DiskTest, a_failed_synced_background_write_fails_all_later_writes) {
   const std::unique_ptr<env::File> file = open_file("full");
   std::vector<Status> answers;
   const auto keep = [&answers](Status status) { answers.push_back(std::move(status)); };
-  file->write_aside(0, std::string(env::File::kBlockBytes, 'x'), Sync::kData, keep);
+  file->write_aside(0, std::string(env::File::kBlockBytes, 'x'), SyncMode::kData, keep);
   turn_until([&] { return answers.size() == 1; });
   EXPECT_FALSE(answers[0].ok());
-  file->write_aside(0, "", Sync::kData, keep);
-  file->write(0, {""}, Sync::kData, keep);
+  file->write_aside(0, "", SyncMode::kData, keep);
+  file->write(0, {""}, SyncMode::kData, keep);
   turn_until([&] { return answers.size() == 3; });
   EXPECT_FALSE(answers[1].ok());
   EXPECT_FALSE(answers[2].ok());
@@ -513,7 +515,7 @@ TEST_P(DiskTest, a_long_series_of_small_syncs_completes_with_the_right_contents)
   const std::string block(512, 'b');
   uint64_t done = 0;
   std::function<void()> next = [&] {
-    file->write(done * block.size(), {block}, Sync::kData, [&](Status status) {
+    file->write(done * block.size(), {block}, SyncMode::kData, [&](Status status) {
       EXPECT_TRUE(status.ok());
       if (++done < 200) {
         next();
@@ -531,7 +533,7 @@ TEST_P(DiskTest, a_long_series_of_small_syncs_completes_with_the_right_contents)
 
 TEST_P(DiskTest, every_sync_and_no_other_operation_reports_its_latency) {
   const std::unique_ptr<env::File> file = open_file("log");
-  for (const Sync sync : {Sync::kData, Sync::kNone, Sync::kData}) {
+  for (const SyncMode sync : {SyncMode::kData, SyncMode::kNone, SyncMode::kData}) {
     bool done = false;
     file->write(0, {"bytes"}, sync, [&](Status) { done = true; });
     turn_until([&] { return done; });
@@ -550,14 +552,14 @@ TEST_P(DiskTest, disk_writes_overlap_with_the_send_phase_of_the_loop) {
   // Sync until the disk has proven fast enough to be synced in the loop, if it ever does.
   for (int i = 0; i < 300 && disk_->counters().syncs_in_loop < 5; ++i) {
     bool done = false;
-    file->write(0, {"x"}, Sync::kData, [&](Status) { done = true; });
+    file->write(0, {"x"}, SyncMode::kData, [&](Status) { done = true; });
     turn_until([&] { return done; });
   }
   const uint64_t before = disk_->counters().syncs_in_loop;
   for (int i = 0; i < 20; ++i) {
     const uint64_t syncs = disk_->counters().syncs;
     bool done = false;
-    file->write(0, {"x"}, Sync::kData, [&](Status) { done = true; });
+    file->write(0, {"x"}, SyncMode::kData, [&](Status) { done = true; });
     loop_.defer(Loop::Phase::kSend, [&] {
       EXPECT_EQ(disk_->counters().syncs, syncs + 1) << "it has not begun";
       EXPECT_FALSE(done) << "the frame waited for it";

@@ -120,7 +120,7 @@ void advance(std::vector<iovec>& vectors, size_t& first, size_t done) {
   }
 }
 
-class PlainEngine final : public Engine {
+class PlainEngine final : public IoEngine {
  public:
   explicit PlainEngine(Loop& loop) : loop_(loop) {}
 
@@ -216,7 +216,7 @@ FileState::~FileState() {
   }
 }
 
-size_t Engine::count(const FileState& file) {
+size_t IoEngine::count(const FileState& file) {
   size_t bytes = 0;
   for (const FileState::Write& write : file.queued) {
     for (const std::string_view piece : write.pieces) {
@@ -239,7 +239,7 @@ bool FileState::write_batch() {
     } else {
       write.status = broken;
     }
-    sync = sync || (write.status.ok() && write.sync == env::Sync::kData);
+    sync = sync || (write.status.ok() && write.sync == env::SyncMode::kData);
   }
   unsynced = !sync;  // may be cleared before the sync: if that fails, all later writes fail
   return sync;
@@ -247,7 +247,7 @@ bool FileState::write_batch() {
 
 bool FileState::lay_batch() {
   ASSERT(running.empty() && !syncing, "the file's previous write batch is still in progress");
-  if (unsynced || !broken.ok() || queued.size() != 1 || queued[0].sync != env::Sync::kData ||
+  if (unsynced || !broken.ok() || queued.size() != 1 || queued[0].sync != env::SyncMode::kData ||
       !past.lay(descriptor, queued[0].offset, queued[0].pieces)) {
     return false;
   }
@@ -287,7 +287,7 @@ void FileState::finish_sync(const Status& status) {
   }
   broken = status;
   for (Write& write : running) {
-    if (write.status.ok() && write.sync == env::Sync::kData) {
+    if (write.status.ok() && write.sync == env::SyncMode::kData) {
       write.status = status;
     }
   }
@@ -313,15 +313,15 @@ size_t FileState::run_callbacks() {
   return failures;
 }
 
-std::shared_ptr<Engine> make_plain_engine(Loop& loop) {
+std::shared_ptr<IoEngine> make_plain_engine(Loop& loop) {
   return std::make_shared<PlainEngine>(loop);
 }
 
 // ---- direct I/O --------------------------------------------------------------------------------
 
-Direct::~Direct() { release(); }
+DirectWriter::~DirectWriter() { release(); }
 
-void Direct::release() {
+void DirectWriter::release() {
   if (descriptor_ >= 0) {
     ::close(descriptor_);
     descriptor_ = kNotAsked;
@@ -331,12 +331,12 @@ void Direct::release() {
   knows_end_ = false;
 }
 
-void Direct::forbid() {
+void DirectWriter::forbid() {
   release();
   descriptor_ = kForbidden;
 }
 
-bool Direct::open(int file) {
+bool DirectWriter::open(int file) {
   if (descriptor_ == kNotAsked) {
     const std::string self = "/proc/self/fd/" + std::to_string(file);
     const int direct = ::open(self.c_str(), O_WRONLY | O_DIRECT | O_CLOEXEC);
@@ -349,7 +349,7 @@ bool Direct::open(int file) {
   return descriptor_ >= 0;
 }
 
-bool Direct::make_room(uint64_t bytes) {
+bool DirectWriter::make_room(uint64_t bytes) {
   if (bytes <= capacity_) {
     return true;
   }
@@ -367,7 +367,7 @@ bool Direct::make_room(uint64_t bytes) {
   return true;
 }
 
-bool Direct::lay(int file, uint64_t offset, const std::vector<std::string_view>& pieces) {
+bool DirectWriter::lay(int file, uint64_t offset, const std::vector<std::string_view>& pieces) {
   uint64_t bytes = offset % kBlock;
   const uint64_t head = bytes;
   for (const std::string_view piece : pieces) {
@@ -387,7 +387,7 @@ bool Direct::lay(int file, uint64_t offset, const std::vector<std::string_view>&
   return true;
 }
 
-bool Direct::take_head(int file, uint64_t block, uint64_t bytes) {
+bool DirectWriter::take_head(int file, uint64_t block, uint64_t bytes) {
   if (bytes == 0) {
     return true;
   }
@@ -399,7 +399,7 @@ bool Direct::take_head(int file, uint64_t block, uint64_t bytes) {
          static_cast<ssize_t>(bytes);
 }
 
-size_t Direct::show(uint64_t offset, std::span<char> out, size_t filled) const {
+size_t DirectWriter::show(uint64_t offset, std::span<char> out, size_t filled) const {
   const uint64_t begin = std::max(offset, offset_);
   const uint64_t end = std::min(offset + out.size(), offset_ + size_);
   if (begin >= end || begin > offset + filled) {
@@ -411,7 +411,7 @@ size_t Direct::show(uint64_t offset, std::span<char> out, size_t filled) const {
 
 // ---- the background thread ---------------------------------------------------------------------
 
-Side::~Side() {
+BackgroundThread::~BackgroundThread() {
   {
     const std::lock_guard lock(mutex_);
     ends_ = true;
@@ -422,7 +422,7 @@ Side::~Side() {
   }
 }
 
-void Side::run(Job job, Done done) {
+void BackgroundThread::run(Job job, Done done) {
   {
     const std::lock_guard lock(mutex_);
     tasks_.push_back({std::move(job), std::move(done)});
@@ -435,7 +435,7 @@ void Side::run(Job job, Done done) {
 
 // Starts the thread with all signals blocked, so that they are delivered to the event loop's
 // thread.
-void Side::begin() {
+void BackgroundThread::begin() {
   sigset_t all;
   sigset_t before;
   sigfillset(&all);
@@ -444,7 +444,7 @@ void Side::begin() {
   pthread_sigmask(SIG_SETMASK, &before, nullptr);
 }
 
-void Side::work() {
+void BackgroundThread::work() {
   std::unique_lock lock(mutex_);
   while (!ends_ || !tasks_.empty()) {
     std::vector<Task> now = std::exchange(tasks_, {});
@@ -458,7 +458,7 @@ void Side::work() {
   }
 }
 
-void Side::work_at(Task& task) {
+void BackgroundThread::work_at(Task& task) {
   Status status = task.job();
   if (task.done) {
     loop_.post(lifetime_.guard([done = std::move(task.done), status = std::move(status)]() mutable {
@@ -506,23 +506,23 @@ Result<size_t> File::read(uint64_t offset, std::span<char> out) {
   return filled;
 }
 
-void File::write(uint64_t offset, std::vector<std::string_view> pieces, env::Sync sync,
+void File::write(uint64_t offset, std::vector<std::string_view> pieces, env::SyncMode sync,
                  WriteDone done) {
   state_->queued.push_back(
       FileState::Write{offset, std::move(pieces), sync, std::move(done), Status()});
   engine_->schedule(state_);
 }
 
-void File::zero(uint64_t offset, size_t bytes, env::Sync sync, WriteDone done) {
+void File::zero(uint64_t offset, size_t bytes, env::SyncMode sync, WriteDone done) {
   ASSERT(offset % kBlockBytes == 0 && bytes <= kZeroBytesMax);
-  const std::shared_ptr<Side> side = side_.lock();
+  const std::shared_ptr<BackgroundThread> side = side_.lock();
   if (side == nullptr) {
     return;
   }
   side->run(
       [state = state_, offset, bytes, sync] {
         RETURN_IF_ERROR(write_past_cache(*state, offset, {zeros, bytes}));
-        if (sync != env::Sync::kData) {
+        if (sync != env::SyncMode::kData) {
           return Status();
         }
         return sync_of(*state);
@@ -534,9 +534,9 @@ void File::zero(uint64_t offset, size_t bytes, env::Sync sync, WriteDone done) {
       });
 }
 
-void File::write_aside(uint64_t offset, std::string bytes, env::Sync sync, WriteDone done) {
+void File::write_aside(uint64_t offset, std::string bytes, env::SyncMode sync, WriteDone done) {
   ASSERT(offset % kBlockBytes == 0 && bytes.size() % kBlockBytes == 0);
-  const std::shared_ptr<Side> side = side_.lock();
+  const std::shared_ptr<BackgroundThread> side = side_.lock();
   if (side == nullptr) {
     return;
   }
@@ -546,13 +546,13 @@ void File::write_aside(uint64_t offset, std::string bytes, env::Sync sync, Write
       [state = state_, offset, bytes = std::move(bytes), sync, broken = state_->broken] {
         RETURN_IF_ERROR(broken);
         RETURN_IF_ERROR(write_pieces(*state, offset, bytes));
-        if (sync != env::Sync::kData) {
+        if (sync != env::SyncMode::kData) {
           return Status();
         }
         return sync_of(*state);
       },
       [state = state_, sync, done = std::move(done)](Status status) mutable {
-        if (sync == env::Sync::kData && state->broken.ok()) {
+        if (sync == env::SyncMode::kData && state->broken.ok()) {
           state->broken = status;  // after a failed sync, all later writes must fail
         }
         if (state->open) {
@@ -565,7 +565,7 @@ void File::write_aside(uint64_t offset, std::string bytes, env::Sync sync, Write
 // until the file is removed.
 void File::discard(uint64_t offset, uint64_t bytes) {
   ASSERT(offset % kBlockBytes == 0 && bytes % kBlockBytes == 0);
-  if (const std::shared_ptr<Side> side = side_.lock()) {
+  if (const std::shared_ptr<BackgroundThread> side = side_.lock()) {
     side->run(
         [state = state_, offset, bytes] {
           (void)::fallocate(state->descriptor, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE,

@@ -45,7 +45,7 @@ namespace quorate::os {
 [[nodiscard]] Status write_all(int descriptor, uint64_t offset,
                                const std::vector<std::string_view>& pieces);
 
-// Direct: writes one file's synced data with direct I/O, bypassing the page cache.
+// Writes one file's synced data with direct I/O, bypassing the page cache.
 //
 // A buffered write with a sync makes the kernel search for the file's dirty pages. It also occupies
 // a kernel worker thread until the data is written and the device is flushed. A direct write
@@ -60,12 +60,12 @@ namespace quorate::os {
 // The head is the part of the first block before `offset`. It is remembered from the previous write
 // or read from the file, and is rewritten unchanged, just as the page cache would rewrite it. A
 // write that does not end at the end of a block goes through the page cache.
-class Direct {
+class DirectWriter {
  public:
-  ~Direct();
-  Direct() = default;
-  Direct(const Direct&) = delete;
-  Direct& operator=(const Direct&) = delete;
+  ~DirectWriter();
+  DirectWriter() = default;
+  DirectWriter(const DirectWriter&) = delete;
+  DirectWriter& operator=(const DirectWriter&) = delete;
 
   // The maximum size of a direct write. For longer writes, direct I/O brings no gain.
   static constexpr uint64_t kBytesMax = 1024 * 1024;
@@ -91,10 +91,10 @@ class Direct {
   void forbid();
 
  private:
-  struct Free {
+  struct FreeDeleter {
     void operator()(char* buffer) const { std::free(buffer); }
   };
-  using Memory = std::unique_ptr<char, Free>;
+  using Memory = std::unique_ptr<char, FreeDeleter>;
 
   [[nodiscard]] bool open(int file);
   [[nodiscard]] bool make_room(uint64_t bytes);
@@ -115,7 +115,7 @@ struct FileState {
   struct Write {
     uint64_t offset;
     std::vector<std::string_view> pieces;
-    env::Sync sync;
+    env::SyncMode sync;
     env::File::WriteDone done;
     Status status;
   };
@@ -145,7 +145,7 @@ struct FileState {
   const int descriptor;
   const std::string path;
   // The O_DIRECT descriptor and the aligned buffer for zero() and write_aside(). Only the
-  // background thread (Side) uses them.
+  // background thread (BackgroundThread) uses them.
   int direct = kNotAsked;
   std::unique_ptr<char, void (*)(void*)> aligned{nullptr, std::free};
   static constexpr int kNotAsked = -1;
@@ -153,18 +153,19 @@ struct FileState {
   std::vector<Write> queued;
   std::vector<Write> running;
   // The buffer for direct writes, which bypass the page cache.
-  Direct past;
+  DirectWriter past;
   bool laid = false;     // true while `running` is a direct write from the buffer `past`
   bool unsynced = true;  // earlier writes, even of another process, may be unsynced
   Status broken;
   bool open = true;        // false once the File is destroyed; callbacks no longer run then
   bool scheduled = false;  // the engine will start the queued writes in this iteration of the loop
   bool syncing = false;    // a sync of `running` is in flight
-  bool small = false;      // the running batch is small, so its sync time is reported to SyncPace
+  bool small =
+      false;  // the running batch is small, so its sync time is reported to InlineSyncPolicy
   Instant sync_began;
 };
 
-class Engine {
+class IoEngine {
  public:
   struct Counters {
     uint64_t writes = 0;
@@ -176,7 +177,7 @@ class Engine {
     Histogram syncs_took;  // sync latency as seen by the loop
   };
 
-  virtual ~Engine() = default;
+  virtual ~IoEngine() = default;
   // Tells the engine that the file has queued writes. Calling this twice does no harm.
   virtual void schedule(const std::shared_ptr<FileState>& file) = 0;
   // The Disk is being destroyed: no callback runs from here on, even if Files remain.
@@ -193,25 +194,26 @@ class Engine {
 
 // Creates an engine that uses pwritev and fdatasync at the end of each iteration of the event loop.
 // Every sync blocks the loop.
-[[nodiscard]] std::shared_ptr<Engine> make_plain_engine(Loop& loop);
+[[nodiscard]] std::shared_ptr<IoEngine> make_plain_engine(Loop& loop);
 // Creates an engine that syncs asynchronously through io_uring. It uses direct writes where
 // possible, and otherwise pwritev followed by an asynchronous fdatasync. If `in_loop` is true,
-// syncs that are expected to be short (see SyncPace) run synchronously on the event loop instead.
-[[nodiscard]] Result<std::shared_ptr<Engine>> make_uring_engine(Loop& loop, bool in_loop);
+// syncs that are expected to be short (see InlineSyncPolicy) run synchronously on the event loop
+// instead.
+[[nodiscard]] Result<std::shared_ptr<IoEngine>> make_uring_engine(Loop& loop, bool in_loop);
 
 // A background thread for disk work that would block the loop and that no client waits for:
 // preallocating files, writing and renaming snapshots, and freeing large files. Jobs run one at a
 // time, in order. The first job starts the thread. The destructor waits for the jobs, but their
 // `done` callbacks then never run.
-class Side {
+class BackgroundThread {
  public:
   using Job = UniqueFunction<Status()>;
   using Done = UniqueFunction<void(Status)>;
 
-  explicit Side(Loop& loop) : loop_(loop) {}
-  ~Side();
-  Side(const Side&) = delete;
-  Side& operator=(const Side&) = delete;
+  explicit BackgroundThread(Loop& loop) : loop_(loop) {}
+  ~BackgroundThread();
+  BackgroundThread(const BackgroundThread&) = delete;
+  BackgroundThread& operator=(const BackgroundThread&) = delete;
 
   // Queues `job` for the background thread. Must be called on the event loop's thread, where `done`
   // later runs with the job's result.
@@ -238,18 +240,20 @@ class Side {
 
 class File final : public env::File {
  public:
-  File(std::shared_ptr<FileState> state, std::shared_ptr<Engine> engine, std::weak_ptr<Side> side)
+  File(std::shared_ptr<FileState> state, std::shared_ptr<IoEngine> engine,
+       std::weak_ptr<BackgroundThread> side)
       : state_(std::move(state)), engine_(std::move(engine)), side_(std::move(side)) {}
   ~File() override;
 
   [[nodiscard]] Result<uint64_t> size() override;
   // A read does not see data from write() calls that are still waiting in the queue.
   [[nodiscard]] Result<size_t> read(uint64_t offset, std::span<char> out) override;
-  void write(uint64_t offset, std::vector<std::string_view> pieces, env::Sync sync,
+  void write(uint64_t offset, std::vector<std::string_view> pieces, env::SyncMode sync,
              WriteDone done) override;
-  // These run on the background thread (Side), with direct I/O if the file system supports it.
-  void zero(uint64_t offset, size_t bytes, env::Sync sync, WriteDone done) override;
-  void write_aside(uint64_t offset, std::string bytes, env::Sync sync, WriteDone done) override;
+  // These run on the background thread (BackgroundThread), with direct I/O if the file system
+  // supports it.
+  void zero(uint64_t offset, size_t bytes, env::SyncMode sync, WriteDone done) override;
+  void write_aside(uint64_t offset, std::string bytes, env::SyncMode sync, WriteDone done) override;
   void discard(uint64_t offset, uint64_t bytes) override;
   [[nodiscard]] Status write_now(uint64_t offset, std::string_view bytes) override;
   [[nodiscard]] Status sync_now() override;
@@ -257,8 +261,8 @@ class File final : public env::File {
 
  private:
   const std::shared_ptr<FileState> state_;
-  const std::shared_ptr<Engine> engine_;
-  const std::weak_ptr<Side> side_;
+  const std::shared_ptr<IoEngine> engine_;
+  const std::weak_ptr<BackgroundThread> side_;
 };
 
 }  // namespace quorate::os

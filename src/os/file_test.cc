@@ -11,7 +11,7 @@
 namespace quorate::os {
 namespace {
 
-using env::Sync;
+using env::SyncMode;
 
 // A network block device may serve the same read shortly afterwards, so the error must be
 // retryable. Otherwise recovery would drop data that only this node may have.
@@ -25,15 +25,15 @@ TEST(FileState, after_a_failed_sync_no_later_write_succeeds) {
   char pattern[] = "/tmp/quorate-file-XXXXXX";
   FileState file(::mkstemp(pattern), "log");
   std::vector<Code> codes;
-  const auto queue = [&](Sync sync) {
+  const auto queue = [&](SyncMode sync) {
     file.queued.push_back({0, {"x"}, sync, [&](Status s) { codes.push_back(s.code()); }, Status()});
   };
-  queue(Sync::kNone);
-  queue(Sync::kData);
+  queue(SyncMode::kNone);
+  queue(SyncMode::kData);
   EXPECT_TRUE(file.write_batch());
   file.finish_sync(failure_of("sync", EIO));
   EXPECT_EQ(file.run_callbacks(), 1u);
-  queue(Sync::kData);
+  queue(SyncMode::kData);
   EXPECT_FALSE(file.write_batch());
   EXPECT_EQ(file.run_callbacks(), 1u);
   EXPECT_EQ(codes, (std::vector<Code>{Code::kOk, Code::kUnavailable, Code::kUnavailable}));

@@ -47,7 +47,7 @@ constexpr int kTlsTimeoutFactor = 10;
 
 }  // namespace
 
-Link::Link(Setup setup, Socket socket, bool dialled)
+PeerLink::PeerLink(LinkOptions setup, Socket socket, bool dialled)
     : setup_(std::move(setup)),
       owner_(&setup_.owner),
       socket_(std::move(socket)),
@@ -56,9 +56,9 @@ Link::Link(Setup setup, Socket socket, bool dialled)
 
 // The destructor only frees memory, because the link is already closed. It may run as late as the
 // destruction of the event loop's context.
-Link::~Link() = default;
+PeerLink::~PeerLink() = default;
 
-void Link::dial(const std::string& host, uint16_t port, NodeId peer) {
+void PeerLink::dial(const std::string& host, uint16_t port, NodeId peer) {
   peer_ = peer;
   start_deadline(setup_.timeout);
   // Skip the resolver for a numeric address, because resolving needs a thread and a DNS query.
@@ -72,23 +72,23 @@ void Link::dial(const std::string& host, uint16_t port, NodeId peer) {
   resolver_.async_resolve(host, std::to_string(port),
                           [self = shared_from_this()](const error_code& error, const Found& found) {
                             if (error) {
-                              self->end(LinkEnd::kBroken);
+                              self->end(CloseReason::kBroken);
                               return;
                             }
                             self->connect(Endpoints(found.begin(), found.end()));
                           });
 }
 
-void Link::start_deadline(Duration timeout) {
+void PeerLink::start_deadline(Duration timeout) {
   setup_.loop.cancel(deadline_);
   deadline_ = setup_.loop.start(setup_.loop.clock().now() + timeout, [weak = weak_from_this()] {
     if (const auto link = weak.lock(); link != nullptr) {
-      link->end(LinkEnd::kTimeout);
+      link->end(CloseReason::kTimeout);
     }
   });
 }
 
-void Link::connect(const Endpoints& endpoints) {
+void PeerLink::connect(const Endpoints& endpoints) {
   if (state_ == State::kClosed) {
     return;
   }
@@ -96,16 +96,16 @@ void Link::connect(const Endpoints& endpoints) {
       socket_, endpoints,
       [self = shared_from_this()](const error_code& error, const asio::ip::tcp::endpoint&) {
         if (error) {
-          self->end(LinkEnd::kBroken);
+          self->end(CloseReason::kBroken);
         } else if (self->state_ != State::kClosed) {
           self->connected();
         }
       });
 }
 
-void Link::accept() { connected(); }
+void PeerLink::accept() { connected(); }
 
-void Link::connected() {
+void PeerLink::connected() {
   if (state_ == State::kClosed) {
     return;
   }
@@ -131,11 +131,11 @@ void Link::connected() {
                           // other side merely closed the connection, nothing is known about its
                           // certificate.
                           const bool refused = error.category() == asio::error::get_ssl_category();
-                          self->end(refused ? LinkEnd::kTls : LinkEnd::kBroken);
+                          self->end(refused ? CloseReason::kTls : CloseReason::kBroken);
                         });
 }
 
-void Link::begin() {
+void PeerLink::begin() {
   if (state_ == State::kClosed) {
     return;
   }
@@ -147,14 +147,14 @@ void Link::begin() {
   read();
 }
 
-void Link::greet(const std::string& other) {
+void PeerLink::greet(const std::string& other) {
   Hello hello = setup_.hello;
   hello.other = other.substr(0, kHelloOtherBytesMax);
-  queue(Outgoing{{}, 0, Buffer::adopt(encode(hello))});
+  queue(OutgoingFrame{{}, 0, Buffer::adopt(encode(hello))});
   flush();
 }
 
-void Link::read() {
+void PeerLink::read() {
   if (state_ == State::kClosed) {
     return;
   }
@@ -169,12 +169,12 @@ void Link::read() {
   }
 }
 
-void Link::on_read(const error_code& error, size_t size) {
+void PeerLink::on_read(const error_code& error, size_t size) {
   if (state_ == State::kClosed) {
     return;
   }
   if (error) {
-    end(LinkEnd::kBroken);
+    end(CloseReason::kBroken);
     return;
   }
   heard_ = true;
@@ -187,9 +187,9 @@ void Link::on_read(const error_code& error, size_t size) {
   }
 }
 
-bool Link::take_hello() {
+bool PeerLink::take_hello() {
   if (!may_be_hello(received_.waiting())) {
-    end(LinkEnd::kRefused);
+    end(CloseReason::kRefused);
     return false;
   }
   const size_t waiting = received_.waiting().size();
@@ -198,15 +198,15 @@ bool Link::take_hello() {
   }
   const std::optional<Hello> hello = decode_hello(received_.waiting());
   if (!hello.has_value()) {
-    end(LinkEnd::kRefused);
+    end(CloseReason::kRefused);
     return false;
   }
   received_.consume(hello_bytes(received_.waiting()));
-  const std::optional<LinkEnd> refusal = owner_->on_hello(*this, *hello);
+  const std::optional<CloseReason> refusal = owner_->on_hello(*this, *hello);
   if (state_ == State::kClosed) {
     return false;  // a callback in on_hello() closed this link
   }
-  if (!dialled_ && refusal != LinkEnd::kTwin) {
+  if (!dialled_ && refusal != CloseReason::kTwin) {
     greet();  // reply even when refusing, so that the dialling side sees the mismatch too
   }
   if (refusal.has_value()) {
@@ -221,21 +221,21 @@ bool Link::take_hello() {
   return true;
 }
 
-void Link::take_frames() {
+void PeerLink::take_frames() {
   const Instant begin = setup_.loop.clock().now();
   give_out_frames();
   setup_.loop.took_for_peers(setup_.loop.clock().now() - begin);
 }
 
 // Delivers the complete frames in the receive buffer to the link's owner, then continues reading.
-void Link::give_out_frames() {
+void PeerLink::give_out_frames() {
   std::string_view frame;
   while (state_ == State::kUp) {
     switch (received_.next(frame)) {
-      case FrameBuffer::Step::kFrame: owner_->on_frame(*this, frame); break;
-      case FrameBuffer::Step::kMore: read(); return;
-      case FrameBuffer::Step::kOversized: end(LinkEnd::kOversized); return;
-      case FrameBuffer::Step::kCorrupt: end(LinkEnd::kCorrupt); return;
+      case FrameBuffer::ParseStatus::kFrame: owner_->on_frame(*this, frame); break;
+      case FrameBuffer::ParseStatus::kMore: read(); return;
+      case FrameBuffer::ParseStatus::kOversized: end(CloseReason::kOversized); return;
+      case FrameBuffer::ParseStatus::kCorrupt: end(CloseReason::kCorrupt); return;
     }
     // If the event loop has used up its time for input, handle the remaining frames in its next
     // iteration.
@@ -246,47 +246,48 @@ void Link::give_out_frames() {
   }
 }
 
-std::string Link::address() const {
+std::string PeerLink::address() const {
   error_code ignored;
   const asio::ip::tcp::endpoint end = socket_.remote_endpoint(ignored);
   const std::string host = end.address().to_string();
   return (end.address().is_v6() ? "[" + host + "]" : host) + ":" + std::to_string(end.port());
 }
 
-bool Link::is_certified_as(NodeId node) {
+bool PeerLink::is_certified_as(NodeId node) {
   return !tls_.has_value() || certificate_names(tls_->native_handle(), node);
 }
 
-void Link::push(std::string frame, Order order) {
+void PeerLink::push(std::string frame, SendPriority order) {
   ASSERT(state_ == State::kUp);
   const Buffer whole = Buffer::adopt(std::move(frame));
-  if (whole.size() <= kPartBytes || order == Order::kFirst) {
-    queue(Outgoing{frame_header(whole.view()), kFrameHeaderBytes, whole, order});
+  if (whole.size() <= kPartBytes || order == SendPriority::kFirst) {
+    queue(OutgoingFrame{frame_header(whole.view()), kFrameHeaderBytes, whole, order});
     return;
   }
   for (size_t at = 0; at < whole.size(); at += kPartBytes) {
     const Buffer part = whole.slice(at, std::min(kPartBytes, whole.size() - at));
-    const Piece piece = at + part.size() < whole.size() ? Piece::kPart : Piece::kLastPart;
-    queue(Outgoing{frame_header(part.view(), piece), kFrameHeaderBytes, part, order});
+    const FragmentKind piece =
+        at + part.size() < whole.size() ? FragmentKind::kPart : FragmentKind::kLastPart;
+    queue(OutgoingFrame{frame_header(part.view(), piece), kFrameHeaderBytes, part, order});
   }
 }
 
-void Link::queue(Outgoing outgoing) {
+void PeerLink::queue(OutgoingFrame outgoing) {
   spoke_ = true;
   queued_bytes_ += outgoing.size();
   auto place = outgoing_.end();
-  if (outgoing.order == Order::kFirst) {
+  if (outgoing.order == SendPriority::kFirst) {
     // Insert the urgent frame before the first ordinary frame, but never before the handshake
     // message (hello) or before a frame that is partly sent.
-    place = std::find_if(outgoing_.begin(), outgoing_.end(), [this](const Outgoing& other) {
+    place = std::find_if(outgoing_.begin(), outgoing_.end(), [this](const OutgoingFrame& other) {
       const bool begun = &other == &outgoing_.front() && sent_of_first_ > 0;
-      return other.order == Order::kInTurn && other.header_bytes > 0 && !begun;
+      return other.order == SendPriority::kInTurn && other.header_bytes > 0 && !begun;
     });
   }
   outgoing_.insert(place, std::move(outgoing));
 }
 
-void Link::flush() {
+void PeerLink::flush() {
   if (tls_.has_value()) {
     flush_tls();
   } else {
@@ -294,7 +295,7 @@ void Link::flush() {
   }
 }
 
-void Link::flush_plain() {
+void PeerLink::flush_plain() {
   while (!outgoing_.empty() && !writing_ && state_ != State::kClosed) {
     std::array<iovec, kVectorsPerWrite> vectors;
     size_t count = 0;
@@ -334,14 +335,14 @@ void Link::flush_plain() {
   }
 }
 
-void Link::flush_tls() {
+void PeerLink::flush_tls() {
   if (outgoing_.empty() || writing_ || state_ == State::kClosed) {
     return;
   }
   tls_record_.clear();
   while (!outgoing_.empty() &&
          (tls_record_.empty() || tls_record_.size() + outgoing_.front().size() <= kTlsWriteBytes)) {
-    const Outgoing& first = outgoing_.front();
+    const OutgoingFrame& first = outgoing_.front();
     tls_record_.append(first.header.data(), first.header_bytes);
     tls_record_.append(first.body.view());
     outgoing_.pop_front();
@@ -354,7 +355,7 @@ void Link::flush_tls() {
                         return;
                       }
                       if (error) {
-                        self->end(LinkEnd::kBroken);
+                        self->end(CloseReason::kBroken);
                         return;
                       }
                       ++self->setup_.counters.writes;
@@ -364,7 +365,7 @@ void Link::flush_tls() {
                     });
 }
 
-void Link::sent(size_t size) {
+void PeerLink::sent(size_t size) {
   ++setup_.counters.writes;
   setup_.counters.bytes_sent += size;
   queued_bytes_ -= size;
@@ -375,7 +376,7 @@ void Link::sent(size_t size) {
   }
 }
 
-void Link::tick(int silent_ticks_max) {
+void PeerLink::tick(int silent_ticks_max) {
   if (state_ != State::kUp) {
     return;
   }
@@ -383,22 +384,22 @@ void Link::tick(int silent_ticks_max) {
     silent_ticks_ = 0;
     proven_ = true;
   } else if (++silent_ticks_ >= silent_ticks_max) {
-    end(LinkEnd::kSilent);
+    end(CloseReason::kSilent);
     return;
   }
   if (!std::exchange(spoke_, false) && outgoing_.empty()) {
-    queue(Outgoing{frame_header({}), kFrameHeaderBytes, {}});
+    queue(OutgoingFrame{frame_header({}), kFrameHeaderBytes, {}});
     flush();
     spoke_ = false;
   }
 }
 
-void Link::close() {
+void PeerLink::close() {
   owner_ = nullptr;
   shut();
 }
 
-void Link::end(LinkEnd reason) {
+void PeerLink::end(CloseReason reason) {
   if (state_ == State::kClosed) {
     return;
   }
@@ -409,7 +410,7 @@ void Link::end(LinkEnd reason) {
   }
 }
 
-void Link::shut() {
+void PeerLink::shut() {
   state_ = State::kClosed;
   setup_.loop.cancel(std::exchange(deadline_, env::TimerId::kNone));
   resolver_.cancel();

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Link: one TCP connection to another node, optionally with TLS.
+// PeerLink: one TCP connection to another node, optionally with TLS.
 //
 //   dial ---> connecting --+
 //   accept ----------------+--> (TLS) --> greeting --hello--> up --> closed
@@ -35,9 +35,9 @@
 
 namespace quorate::os {
 
-class Link;
+class PeerLink;
 
-enum class LinkEnd : uint8_t {
+enum class CloseReason : uint8_t {
   kBroken,     // the peer or the network closed the connection
   kRefused,    // the hello was not acceptable
   kDuplicate,  // another connection to the same node is kept
@@ -54,17 +54,17 @@ class LinkOwner {
   virtual ~LinkOwner() = default;
   // Called with the peer's handshake message. Returns nullopt to accept the link, or the reason for
   // closing it.
-  [[nodiscard]] virtual std::optional<LinkEnd> on_hello(Link& link, const Hello& hello) = 0;
-  virtual void on_up(Link& link) = 0;
-  virtual void on_frame(Link& link, std::string_view frame) = 0;
-  virtual void on_closed(Link& link, LinkEnd end) = 0;
+  [[nodiscard]] virtual std::optional<CloseReason> on_hello(PeerLink& link, const Hello& hello) = 0;
+  virtual void on_up(PeerLink& link) = 0;
+  virtual void on_frame(PeerLink& link, std::string_view frame) = 0;
+  virtual void on_closed(PeerLink& link, CloseReason end) = 0;
 };
 
-class Link final : public std::enable_shared_from_this<Link> {
+class PeerLink final : public std::enable_shared_from_this<PeerLink> {
  public:
   using Socket = boost::asio::ip::tcp::socket;
   using TlsContext = std::shared_ptr<boost::asio::ssl::context>;
-  struct Setup {
+  struct LinkOptions {
     Loop& loop;
     LinkOwner& owner;
     Net::Counters& counters;
@@ -73,8 +73,8 @@ class Link final : public std::enable_shared_from_this<Link> {
     Duration timeout;  // for receiving the peer's hello
   };
 
-  Link(Setup setup, Socket socket, bool dialled);
-  ~Link();
+  PeerLink(LinkOptions setup, Socket socket, bool dialled);
+  ~PeerLink();
 
   // Connects to host:port. The link is refused unless the node there identifies itself as `peer`.
   void dial(const std::string& host, uint16_t port, NodeId peer);
@@ -82,7 +82,7 @@ class Link final : public std::enable_shared_from_this<Link> {
   // Closes the link without notifying the owner.
   void close();
   // Closes the link and reports `reason` to the owner's on_closed().
-  void end(LinkEnd reason);
+  void end(CloseReason reason);
 
   // Sends the handshake message (hello), which identifies this node and precedes all frames. A
   // non-empty `other` tells the peer that it is rejected because another process already uses its
@@ -90,8 +90,8 @@ class Link final : public std::enable_shared_from_this<Link> {
   void greet(const std::string& other = {});
   // With kFirst, a frame is queued ahead of all waiting frames, except earlier ones that were also
   // pushed with kFirst.
-  enum class Order : uint8_t { kInTurn, kFirst };
-  void push(std::string frame, Order order = Order::kInTurn);
+  enum class SendPriority : uint8_t { kInTurn, kFirst };
+  void push(std::string frame, SendPriority order = SendPriority::kInTurn);
   // Writes the queued frames. Never invokes a LinkOwner callback.
   void flush();
   // Called once per keepalive interval. Sends a keepalive if nothing else was sent, and ends the
@@ -112,11 +112,11 @@ class Link final : public std::enable_shared_from_this<Link> {
 
  private:
   enum class State : uint8_t { kConnecting, kGreeting, kUp, kClosed };
-  struct Outgoing {
+  struct OutgoingFrame {
     FrameHeader header;
     size_t header_bytes;  // 0 for the initial hello message, which has no frame header
     Buffer body;
-    Order order = Order::kInTurn;
+    SendPriority order = SendPriority::kInTurn;
     [[nodiscard]] size_t size() const { return header_bytes + body.size(); }
   };
   using Endpoints = std::vector<boost::asio::ip::tcp::endpoint>;
@@ -131,12 +131,12 @@ class Link final : public std::enable_shared_from_this<Link> {
   void take_frames();
   void give_out_frames();
   void shut();
-  void queue(Outgoing outgoing);
+  void queue(OutgoingFrame outgoing);
   void flush_plain();
   void flush_tls();
   void sent(size_t size);
 
-  Setup setup_;
+  LinkOptions setup_;
   LinkOwner* owner_;  // nullptr once closed
   Socket socket_;
   boost::asio::ip::tcp::resolver resolver_;
@@ -148,7 +148,7 @@ class Link final : public std::enable_shared_from_this<Link> {
   env::TimerId deadline_ = env::TimerId::kNone;
 
   FrameBuffer received_;
-  std::deque<Outgoing> outgoing_;
+  std::deque<OutgoingFrame> outgoing_;
   size_t sent_of_first_ = 0;
   size_t queued_bytes_ = 0;
   std::string tls_record_;  // the bytes of the TLS write in progress

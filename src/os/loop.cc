@@ -325,8 +325,8 @@ void Loop::listen_for_alarm() {
                                   });
 }
 
-struct Signals::Watch : std::enable_shared_from_this<Watch> {
-  Watch(Loop& loop, Callback call) : set(loop.context()), callback(std::move(call)) {}
+struct Signals::SignalWaiter : std::enable_shared_from_this<SignalWaiter> {
+  SignalWaiter(Loop& loop, Callback call) : set(loop.context()), callback(std::move(call)) {}
 
   void wait() {
     set.async_wait([self = shared_from_this()](boost::system::error_code error, int signal) {
@@ -346,7 +346,7 @@ struct Signals::Watch : std::enable_shared_from_this<Watch> {
 };
 
 Signals::Signals(Loop& loop, std::initializer_list<int> signals, Callback callback)
-    : watch_(std::make_shared<Watch>(loop, std::move(callback))) {
+    : watch_(std::make_shared<SignalWaiter>(loop, std::move(callback))) {
   for (const int signal : signals) {
     watch_->set.add(signal);
   }

@@ -309,8 +309,8 @@ class Signals {
   ~Signals();
 
  private:
-  struct Watch;
-  std::shared_ptr<Watch> watch_;
+  struct SignalWaiter;
+  std::shared_ptr<SignalWaiter> watch_;
 };
 
 void ignore_broken_pipes();

@@ -81,18 +81,18 @@ class Net::Core final : public LinkOwner {
   [[nodiscard]] Status load_tls();
   void set_peer(NodeId id, const std::string& address);
   void remove_peer(NodeId id);
-  bool send(NodeId id, std::string frame, Link::Order order);
+  bool send(NodeId id, std::string frame, PeerLink::SendPriority order);
 
-  [[nodiscard]] std::optional<LinkEnd> on_hello(Link& link, const Hello& hello) override;
-  void on_up(Link& link) override;
-  void on_frame(Link& link, std::string_view frame) override;
-  void on_closed(Link& link, LinkEnd end) override;
+  [[nodiscard]] std::optional<CloseReason> on_hello(PeerLink& link, const Hello& hello) override;
+  void on_up(PeerLink& link) override;
+  void on_frame(PeerLink& link, std::string_view frame) override;
+  void on_closed(PeerLink& link, CloseReason end) override;
 
   struct Peer {
-    std::string address;         // empty if the peer is only known from its own connection
-    std::string other_address;   // an alternative address; either one may be stale
-    std::shared_ptr<Link> link;  // the established connection, or null
-    std::shared_ptr<Link> dialing;
+    std::string address;             // empty if the peer is only known from its own connection
+    std::string other_address;       // an alternative address; either one may be stale
+    std::shared_ptr<PeerLink> link;  // the established connection, or null
+    std::shared_ptr<PeerLink> dialing;
     Duration redial;  // the next backoff delay, before jitter
     env::TimerId redial_timer = env::TimerId::kNone;
     // A peer rejects this process if another process with the same node number is connected to it.
@@ -116,24 +116,25 @@ class Net::Core final : public LinkOwner {
 
  private:
   [[nodiscard]] Status listen();
-  [[nodiscard]] Link::Setup setup(NodeId to);
+  [[nodiscard]] PeerLink::LinkOptions setup(NodeId to);
   void accept();
   void on_accept(const error_code& error, tcp::socket socket);
   void dial_later(NodeId id, Peer& peer, Duration pause);
   void redial(NodeId id, Peer& peer);
   void dial(NodeId id);
   void close_all_of(Peer& peer);
-  [[nodiscard]] std::optional<LinkEnd> check(Link& link, const Hello& hello) const;
-  [[nodiscard]] bool newer_wins(const Link& older, const Link& newer, const Hello& hello) const;
-  [[nodiscard]] std::shared_ptr<Link> take_greeting(Link& link);
+  [[nodiscard]] std::optional<CloseReason> check(PeerLink& link, const Hello& hello) const;
+  [[nodiscard]] bool newer_wins(const PeerLink& older, const PeerLink& newer,
+                                const Hello& hello) const;
+  [[nodiscard]] std::shared_ptr<PeerLink> take_greeting(PeerLink& link);
   void withdraw();
-  void count(LinkEnd end);
+  void count(CloseReason end);
   void tell(NodeId peer, bool up);
   void flush();
   void tick();
 
   // Accepted connections whose peer has not yet identified itself.
-  std::vector<std::shared_ptr<Link>> greeting_;
+  std::vector<std::shared_ptr<PeerLink>> greeting_;
   bool accepting_ = false;
   // Two processes may be started with the same node number by mistake. This flag is true once this
   // process has had a working link and no peer has rejected it for a while. The process then counts
@@ -141,7 +142,7 @@ class Net::Core final : public LinkOwner {
   // the links to the other peers stay open.
   bool settled_ = false;
   std::shared_ptr<asio::ssl::context> tls_;
-  std::vector<std::shared_ptr<Link>> unflushed_;
+  std::vector<std::shared_ptr<PeerLink>> unflushed_;
   env::TimerId tick_timer_ = env::TimerId::kNone;
   env::TimerId accept_timer_ = env::TimerId::kNone;
   ObjectLifetime lifetime_;
@@ -153,7 +154,7 @@ Net::Core::~Core() {
   for (auto& [id, peer] : peers_) {
     close_all_of(peer);
   }
-  for (const std::shared_ptr<Link>& link : greeting_) {
+  for (const std::shared_ptr<PeerLink>& link : greeting_) {
     link->close();
   }
 }
@@ -224,15 +225,15 @@ void Net::Core::on_accept(const error_code& error, tcp::socket socket) {
     accept_timer_ = loop_.start(loop_.clock().now() + kAcceptRetry, [this] { accept(); });
     return;
   }
-  greeting_.push_back(std::make_shared<Link>(setup(NodeId()), std::move(socket), false));
-  const std::shared_ptr<Link> link = greeting_.back();
+  greeting_.push_back(std::make_shared<PeerLink>(setup(NodeId()), std::move(socket), false));
+  const std::shared_ptr<PeerLink> link = greeting_.back();
   link->accept();
   accept();
 }
 
-Link::Setup Net::Core::setup(NodeId to) {
+PeerLink::LinkOptions Net::Core::setup(NodeId to) {
   const Hello hello{kWireVersion, options_.cluster, process_, options_.self, to};
-  return Link::Setup{loop_, *this, counters_, tls_, hello, options_.connect_timeout};
+  return PeerLink::LinkOptions{loop_, *this, counters_, tls_, hello, options_.connect_timeout};
 }
 
 void Net::Core::set_peer(NodeId id, const std::string& address) {
@@ -265,7 +266,7 @@ void Net::Core::remove_peer(NodeId id) {
 
 void Net::Core::close_all_of(Peer& peer) {
   loop_.cancel(std::exchange(peer.redial_timer, env::TimerId::kNone));
-  for (std::shared_ptr<Link>* link : {&peer.link, &peer.dialing}) {
+  for (std::shared_ptr<PeerLink>* link : {&peer.link, &peer.dialing}) {
     if (*link != nullptr) {
       std::exchange(*link, nullptr)->close();
     }
@@ -297,51 +298,51 @@ void Net::Core::dial(NodeId id) {
     redial(id, peer);
     return;
   }
-  peer.dialing = std::make_shared<Link>(setup(id), tcp::socket(loop_.context()), true);
-  const std::shared_ptr<Link> link = peer.dialing;
+  peer.dialing = std::make_shared<PeerLink>(setup(id), tcp::socket(loop_.context()), true);
+  const std::shared_ptr<PeerLink> link = peer.dialing;
   link->dial(address->host, address->port, id);
 }
 
-std::optional<LinkEnd> Net::Core::check(Link& link, const Hello& hello) const {
+std::optional<CloseReason> Net::Core::check(PeerLink& link, const Hello& hello) const {
   const bool same_cluster =
       hello.cluster == options_.cluster || hello.cluster == 0 || options_.cluster == 0;
   const bool right_node = !hello.from.none() && hello.from != options_.self &&
                           (hello.to.none() || hello.to == options_.self) &&
                           (!link.dialled() || hello.from == link.peer());
   if (hello.version != kWireVersion || !same_cluster || !right_node) {
-    return LinkEnd::kRefused;
+    return CloseReason::kRefused;
   }
   if (!link.is_certified_as(hello.from)) {
-    return LinkEnd::kTls;
+    return CloseReason::kTls;
   }
   if (peers_.size() >= limits::kPeersMax && !peers_.contains(hello.from)) {
-    return LinkEnd::kRefused;
+    return CloseReason::kRefused;
   }
   return std::nullopt;
 }
 
 // Two nodes can get a second connection, for example if both dial at once. Decides which to keep.
 // Both ends reach the same decision.
-bool Net::Core::newer_wins(const Link& older, const Link& newer, const Hello& hello) const {
+bool Net::Core::newer_wins(const PeerLink& older, const PeerLink& newer, const Hello& hello) const {
   const bool same_dialler = older.dialled() == newer.dialled();
   const bool lower_dialled = newer.dialled() == (options_.self < hello.from);
   return same_dialler || lower_dialled;
 }
 
-std::shared_ptr<Link> Net::Core::take_greeting(Link& link) {
+std::shared_ptr<PeerLink> Net::Core::take_greeting(PeerLink& link) {
   const auto found = std::find_if(greeting_.begin(), greeting_.end(),
                                   [&](const auto& each) { return each.get() == &link; });
   if (found == greeting_.end()) {
     return nullptr;
   }
-  std::shared_ptr<Link> taken = std::move(*found);
+  std::shared_ptr<PeerLink> taken = std::move(*found);
   greeting_.erase(found);
   accept();
   return taken;
 }
 
-std::optional<LinkEnd> Net::Core::on_hello(Link& link, const Hello& hello) {
-  if (const std::optional<LinkEnd> refusal = check(link, hello)) {
+std::optional<CloseReason> Net::Core::on_hello(PeerLink& link, const Hello& hello) {
+  if (const std::optional<CloseReason> refusal = check(link, hello)) {
     return refusal;
   }
   Peer& peer = peers_[hello.from];
@@ -351,23 +352,23 @@ std::optional<LinkEnd> Net::Core::on_hello(Link& link, const Hello& hello) {
     if (!settled_) {
       withdraw();
     }
-    return LinkEnd::kTwin;
+    return CloseReason::kTwin;
   }
   if (!settled_ && refuser() != nullptr) {
     // Another peer has reported that our node number is already in use, so refuse this link too.
-    return LinkEnd::kTwin;
+    return CloseReason::kTwin;
   }
-  std::shared_ptr<Link> older = peer.link;
+  std::shared_ptr<PeerLink> older = peer.link;
   // A second process claims this peer's node number. Keep the link to the first process, and send
   // the first process's address to the second.
   if (older != nullptr && older->process() != hello.process) {
     if (!link.dialled()) {
       link.greet(older->address());
     }
-    return LinkEnd::kTwin;
+    return CloseReason::kTwin;
   }
   if (older != nullptr && !newer_wins(*older, link, hello)) {
-    return LinkEnd::kDuplicate;
+    return CloseReason::kDuplicate;
   }
   if (older != nullptr) {
     ++counters_.links_replaced;
@@ -387,18 +388,18 @@ std::optional<LinkEnd> Net::Core::on_hello(Link& link, const Hello& hello) {
   return std::nullopt;
 }
 
-void Net::Core::on_up(Link& link) {
+void Net::Core::on_up(PeerLink& link) {
   ++counters_.links_up;
   tell(link.peer(), true);
 }
 
-void Net::Core::on_frame(Link& link, std::string_view frame) {
+void Net::Core::on_frame(PeerLink& link, std::string_view frame) {
   if (handler_ != nullptr) {
     handler_->on_frame(link.peer(), frame);
   }
 }
 
-void Net::Core::on_closed(Link& link, LinkEnd end) {
+void Net::Core::on_closed(PeerLink& link, CloseReason end) {
   count(end);
   if (take_greeting(link) != nullptr) {
     return;
@@ -427,17 +428,17 @@ void Net::Core::on_closed(Link& link, LinkEnd end) {
   }
 }
 
-void Net::Core::count(LinkEnd end) {
+void Net::Core::count(CloseReason end) {
   switch (end) {
-    case LinkEnd::kBroken:
-    case LinkEnd::kTimeout: return;
-    case LinkEnd::kRefused: ++counters_.refused_hello; return;
-    case LinkEnd::kDuplicate: ++counters_.links_replaced; return;
-    case LinkEnd::kTwin: ++counters_.refused_twins; return;
-    case LinkEnd::kTls: ++counters_.refused_tls; return;
-    case LinkEnd::kSilent: ++counters_.silent; return;
-    case LinkEnd::kCorrupt: ++counters_.corrupt; return;
-    case LinkEnd::kOversized: ++counters_.oversized; return;
+    case CloseReason::kBroken:
+    case CloseReason::kTimeout: return;
+    case CloseReason::kRefused: ++counters_.refused_hello; return;
+    case CloseReason::kDuplicate: ++counters_.links_replaced; return;
+    case CloseReason::kTwin: ++counters_.refused_twins; return;
+    case CloseReason::kTls: ++counters_.refused_tls; return;
+    case CloseReason::kSilent: ++counters_.silent; return;
+    case CloseReason::kCorrupt: ++counters_.corrupt; return;
+    case CloseReason::kOversized: ++counters_.oversized; return;
   }
 }
 
@@ -457,7 +458,7 @@ void Net::Core::tell(NodeId peer, bool up) {
   }
 }
 
-bool Net::Core::send(NodeId id, std::string frame, Link::Order order) {
+bool Net::Core::send(NodeId id, std::string frame, PeerLink::SendPriority order) {
   const auto found = peers_.find(id);
   if (found == peers_.end() || found->second.link == nullptr || !found->second.link->up()) {
     ++counters_.dropped_no_link;
@@ -467,7 +468,7 @@ bool Net::Core::send(NodeId id, std::string frame, Link::Order order) {
     ++counters_.dropped_size;
     return false;
   }
-  const std::shared_ptr<Link>& link = found->second.link;
+  const std::shared_ptr<PeerLink>& link = found->second.link;
   if (link->queued_bytes() + frame.size() > limits::kPeerQueueBytesMax) {
     ++counters_.dropped_full;
     return false;
@@ -489,7 +490,7 @@ bool Net::Core::send(NodeId id, std::string frame, Link::Order order) {
 }
 
 void Net::Core::flush() {
-  for (const std::shared_ptr<Link>& link : unflushed_) {
+  for (const std::shared_ptr<PeerLink>& link : unflushed_) {
     link->flush();
   }
   unflushed_.clear();
@@ -498,15 +499,15 @@ void Net::Core::flush() {
 // Closes all links, because another process has this node's number. If each process stayed
 // connected to some of the peers, both would act as the same node.
 void Net::Core::withdraw() {
-  std::vector<std::shared_ptr<Link>> links;
+  std::vector<std::shared_ptr<PeerLink>> links;
   for (const auto& [id, peer] : peers_) {
     if (peer.link != nullptr) {
       links.push_back(peer.link);
     }
   }
   const ObjectLifetime::Observer alive = lifetime_.observe();
-  for (const std::shared_ptr<Link>& link : links) {
-    link->end(LinkEnd::kTwin);
+  for (const std::shared_ptr<PeerLink>& link : links) {
+    link->end(CloseReason::kTwin);
     if (!alive) {
       return;
     }
@@ -523,7 +524,7 @@ void Net::Core::tick() {
   tick_timer_ = loop_.start(loop_.clock().now() + pause, [this] { tick(); });
   const int64_t interval = std::max<int64_t>(pause.nanos(), 1);
   const int silent_ticks_max = static_cast<int>((timeout.nanos() + interval - 1) / interval);
-  std::vector<std::shared_ptr<Link>> links;
+  std::vector<std::shared_ptr<PeerLink>> links;
   for (auto& [id, peer] : peers_) {
     if (peer.link != nullptr) {
       links.push_back(peer.link);
@@ -535,7 +536,7 @@ void Net::Core::tick() {
     }
   }
   const ObjectLifetime::Observer alive = lifetime_.observe();
-  for (const std::shared_ptr<Link>& link : links) {
+  for (const std::shared_ptr<PeerLink>& link : links) {
     link->tick(silent_ticks_max);  // may close the link, and the handler may destroy this object
     if (!alive) {
       return;
@@ -557,11 +558,11 @@ void Net::set_peer(NodeId peer, const std::string& address) { core_->set_peer(pe
 void Net::remove_peer(NodeId peer) { core_->remove_peer(peer); }
 
 bool Net::send(NodeId peer, std::string frame) {
-  return core_->send(peer, std::move(frame), Link::Order::kInTurn);
+  return core_->send(peer, std::move(frame), PeerLink::SendPriority::kInTurn);
 }
 
 bool Net::send_first(NodeId peer, std::string frame) {
-  return core_->send(peer, std::move(frame), Link::Order::kFirst);
+  return core_->send(peer, std::move(frame), PeerLink::SendPriority::kFirst);
 }
 
 size_t Net::queued_bytes(NodeId peer) const {

@@ -10,8 +10,8 @@ namespace quorate::os {
 namespace {
 
 TEST(Net, frames_arrive_whole_and_in_order_in_both_directions) {
-  Station a(options_of(1));
-  Station b(options_of(2));
+  ThreadedNode a(options_of(1));
+  ThreadedNode b(options_of(2));
   a.meet(b);
   b.meet(a);
   ASSERT_TRUE(linked_both_ways(a, b));
@@ -39,8 +39,8 @@ TEST(Net, frames_arrive_whole_and_in_order_in_both_directions) {
 TEST(Net, frames_of_one_loop_iteration_are_sent_in_one_system_call) {
   Net::Options options = options_of(1);
   options.keepalive = Duration::seconds(60);
-  Station a(options);
-  Station b(options_of(2));
+  ThreadedNode a(options);
+  ThreadedNode b(options_of(2));
   a.meet(b);
   ASSERT_TRUE(linked_both_ways(a, b));
   const uint64_t before = a.counters().writes;
@@ -55,8 +55,8 @@ TEST(Net, frames_of_one_loop_iteration_are_sent_in_one_system_call) {
 
 TEST(Net, the_loop_runs_other_work_between_slow_frames) {
   constexpr size_t kFrames = 60;
-  Station a(options_of(1));
-  Station b(options_of(2));
+  ThreadedNode a(options_of(1));
+  ThreadedNode b(options_of(2));
   a.meet(b);
   ASSERT_TRUE(linked_both_ways(a, b));
   b.busy_ms = 5;
@@ -72,8 +72,8 @@ TEST(Net, the_loop_runs_other_work_between_slow_frames) {
 
 TEST(Net, two_nodes_that_dial_each_other_keep_one_link) {
   for (int round = 0; round < 10; ++round) {
-    Station a(options_of(1));
-    Station b(options_of(2));
+    ThreadedNode a(options_of(1));
+    ThreadedNode b(options_of(2));
     const std::string address_a = a.address();
     const std::string address_b = b.address();
     std::thread other([&] { a.set_peer(NodeId(2), address_b); });
@@ -96,16 +96,16 @@ TEST(Net, two_nodes_that_dial_each_other_keep_one_link) {
 }
 
 TEST(Net, a_link_comes_back_after_the_peer_has_restarted) {
-  Station a(options_of(1));
+  ThreadedNode a(options_of(1));
   Net::Options options = options_of(2);
-  auto b = std::make_unique<Station>(options);
+  auto b = std::make_unique<ThreadedNode>(options);
   options.listen = b->address();
   a.meet(*b);
   ASSERT_TRUE(linked_both_ways(a, *b));
   b.reset();
   EXPECT_TRUE(wait_until([&] { return a.downs(NodeId(2)) == 1; }));
   EXPECT_FALSE(a.send(NodeId(2), "lost"));
-  b = std::make_unique<Station>(options);
+  b = std::make_unique<ThreadedNode>(options);
   ASSERT_TRUE(linked_both_ways(a, *b));
   EXPECT_TRUE(a.send(NodeId(2), "again"));
   EXPECT_TRUE(wait_until([&] { return b->frames(NodeId(1)).size() == 1; }));
@@ -116,9 +116,9 @@ TEST(Net, a_link_comes_back_after_the_peer_has_restarted) {
 // reads the old ones from the cluster map in its log.
 TEST(Net, a_peer_is_found_under_either_of_two_addresses) {
   for (const bool right_one_first : {true, false}) {
-    Station a(options_of(1));
-    Station b(options_of(2));
-    const std::string gone = Station(options_of(3)).address();
+    ThreadedNode a(options_of(1));
+    ThreadedNode b(options_of(2));
+    const std::string gone = ThreadedNode(options_of(3)).address();
     const std::string right = b.address();
     a.on_loop([&](Net& net) {
       net.set_peer(NodeId(2), right_one_first ? right : gone);
@@ -129,11 +129,11 @@ TEST(Net, a_peer_is_found_under_either_of_two_addresses) {
 }
 
 TEST(Net, an_unknown_node_can_connect_and_get_a_response) {
-  Station member(options_of(1));
+  ThreadedNode member(options_of(1));
   member.echo = true;
   Net::Options options = options_of(9);
   options.cluster = 0;
-  Station joiner(options);
+  ThreadedNode joiner(options);
   joiner.meet(member);
   ASSERT_TRUE(linked_both_ways(joiner, member));
   joiner.send(NodeId(1), "may I join?");
@@ -142,8 +142,8 @@ TEST(Net, an_unknown_node_can_connect_and_get_a_response) {
 }
 
 TEST(Net, a_removed_peer_gets_no_frames_and_causes_no_callbacks) {
-  Station a(options_of(1));
-  Station b(options_of(2));
+  ThreadedNode a(options_of(1));
+  ThreadedNode b(options_of(2));
   a.meet(b);
   ASSERT_TRUE(linked_both_ways(a, b));
   a.on_loop([](Net& net) {
@@ -156,11 +156,11 @@ TEST(Net, a_removed_peer_gets_no_frames_and_causes_no_callbacks) {
 }
 
 TEST(Net, another_cluster_and_a_wrong_node_are_refused) {
-  Station a(options_of(1));
+  ThreadedNode a(options_of(1));
   Net::Options options = options_of(2);
   options.cluster = kCluster + 1;
-  Station foreign(options);
-  Station other(options_of(3));
+  ThreadedNode foreign(options);
+  ThreadedNode other(options_of(3));
   a.meet(foreign);
   a.set_peer(NodeId(4), other.address());
   EXPECT_TRUE(wait_until([&] { return a.counters().refused_hello >= 2; }));
@@ -182,8 +182,8 @@ TEST(Net, damage_closes_the_link_and_is_counted) {
       {"a frame above the bound", oversized, &Net::Counters::oversized},
   };
   for (const Row& row : rows) {
-    Station station(options_of(1));
-    Stranger stranger(station.port());
+    ThreadedNode station(options_of(1));
+    RawPeer stranger(station.port());
     stranger.greet(Hello{kWireVersion, kCluster, 5, NodeId(2), NodeId(1)});
     stranger.say(framed("good"));
     stranger.say(row.bytes);
@@ -196,11 +196,11 @@ TEST(Net, damage_closes_the_link_and_is_counted) {
 }
 
 TEST(Net, a_connection_that_does_not_speak_the_protocol_is_closed) {
-  Station station(options_of(1));
-  Stranger browser(station.port());
+  ThreadedNode station(options_of(1));
+  RawPeer browser(station.port());
   browser.say("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
   EXPECT_TRUE(wait_until([&] { return browser.closed(); }));
-  Stranger newer(station.port());
+  RawPeer newer(station.port());
   newer.greet(Hello{kWireVersion + 1, kCluster, 5, NodeId(2), NodeId(1)});
   EXPECT_TRUE(wait_until([&] { return newer.closed(); }));
   EXPECT_EQ(station.counters().refused_hello, 2u);
@@ -209,13 +209,13 @@ TEST(Net, a_connection_that_does_not_speak_the_protocol_is_closed) {
 TEST(Net, a_connection_that_says_nothing_is_closed_and_does_not_block_others) {
   Net::Options options = options_of(1);
   options.connect_timeout = Duration::millis(100);
-  Station station(options);
+  ThreadedNode station(options);
   const uint16_t port = station.port();
-  std::vector<std::unique_ptr<Stranger>> mute;
+  std::vector<std::unique_ptr<RawPeer>> mute;
   for (size_t i = 0; i < limits::kGreetingLinksMax + 10; ++i) {
-    mute.push_back(std::make_unique<Stranger>(port));
+    mute.push_back(std::make_unique<RawPeer>(port));
   }
-  Stranger speaking(port);
+  RawPeer speaking(port);
   speaking.greet(Hello{kWireVersion, kCluster, 5, NodeId(2), NodeId(1)});
   EXPECT_TRUE(wait_until([&] { return station.linked(NodeId(2)); }));
   EXPECT_TRUE(wait_until([&] { return mute.front()->closed() && mute.back()->closed(); }));
@@ -225,12 +225,12 @@ TEST(Net, a_silent_link_is_closed_and_an_active_link_stays_open) {
   Net::Options options = options_of(1);
   options.keepalive = Duration::millis(30);
   options.dead_after = Duration::millis(150);
-  Station a(options);
+  ThreadedNode a(options);
   options.self = NodeId(2);
-  Station b(options);
+  ThreadedNode b(options);
   a.meet(b);
   ASSERT_TRUE(linked_both_ways(a, b));
-  Stranger silent(a.port());
+  RawPeer silent(a.port());
   silent.greet(Hello{kWireVersion, kCluster, 5, NodeId(3), NodeId(1)});
   EXPECT_TRUE(wait_until([&] { return a.downs(NodeId(3)) == 1; }));
   EXPECT_GE(a.counters().silent, 1u);
@@ -240,8 +240,8 @@ TEST(Net, a_silent_link_is_closed_and_an_active_link_stays_open) {
 TEST(Net, the_queue_towards_a_peer_that_does_not_read_is_bounded) {
   Net::Options options = options_of(1);
   options.dead_after = Duration::seconds(60);
-  Station station(options);
-  Stranger stranger(station.port());
+  ThreadedNode station(options);
+  RawPeer stranger(station.port());
   stranger.greet(Hello{kWireVersion, kCluster, 5, NodeId(2), NodeId(1)});
   ASSERT_TRUE(wait_until([&] { return station.linked(NodeId(2)); }));
   const std::string frame(1024 * 1024, 'x');
@@ -258,8 +258,8 @@ TEST(Net, the_queue_towards_a_peer_that_does_not_read_is_bounded) {
 }
 
 TEST(Net, a_priority_frame_overtakes_only_ordinary_queued_frames) {
-  Station a(options_of(1));
-  Station b(options_of(2));
+  ThreadedNode a(options_of(1));
+  ThreadedNode b(options_of(2));
   a.meet(b);
   ASSERT_TRUE(linked_both_ways(a, b));
   std::promise<void> read;
@@ -286,8 +286,8 @@ TEST(Net, a_priority_frame_overtakes_only_ordinary_queued_frames) {
 }
 
 TEST(Net, empty_oversized_and_unroutable_frames_are_refused_and_counted) {
-  Station a(options_of(1));
-  Station b(options_of(2));
+  ThreadedNode a(options_of(1));
+  ThreadedNode b(options_of(2));
   EXPECT_FALSE(a.send(NodeId(2), "nobody there"));
   a.meet(b);
   ASSERT_TRUE(linked_both_ways(a, b));
@@ -311,8 +311,8 @@ TEST(Net, addresses_that_cannot_be_used_are_refused) {
 }
 
 TEST(Net, host_names_are_resolved) {
-  Station a(options_of(1));
-  Station b(options_of(2));
+  ThreadedNode a(options_of(1));
+  ThreadedNode b(options_of(2));
   a.set_peer(NodeId(2), "localhost:" + std::to_string(b.port()));
   EXPECT_TRUE(linked_both_ways(a, b));
 }

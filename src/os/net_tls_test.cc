@@ -52,8 +52,8 @@ class NetTls : public ::testing::Test {
 std::string NetTls::directory_;
 
 TEST_F(NetTls, nodes_with_valid_certificates_exchange_frames) {
-  Station a(secured(1, "one"));
-  Station b(secured(2, "two"));
+  ThreadedNode a(secured(1, "one"));
+  ThreadedNode b(secured(2, "two"));
   b.echo = true;
   a.meet(b);
   b.meet(a);
@@ -69,16 +69,16 @@ TEST_F(NetTls, nodes_with_valid_certificates_exchange_frames) {
 }
 
 TEST_F(NetTls, a_duplicate_process_learns_of_the_first_and_connects_after_it_exits) {
-  Station peer(secured(1, "one"));
-  Station second(secured(2, "two"));
-  expect_that_the_second_waits(peer, std::make_unique<Station>(secured(2, "two")), second);
+  ThreadedNode peer(secured(1, "one"));
+  ThreadedNode second(secured(2, "two"));
+  expect_that_the_second_waits(peer, std::make_unique<ThreadedNode>(secured(2, "two")), second);
 }
 
 TEST_F(NetTls, the_certificate_of_another_node_or_authority_is_refused) {
-  Station a(secured(1, "one"));
+  ThreadedNode a(secured(1, "one"));
   for (const char* certificate : {"one", "stranger"}) {
     const uint64_t before = a.counters().refused_tls;
-    Station b(secured(2, certificate));
+    ThreadedNode b(secured(2, certificate));
     b.meet(a);
     EXPECT_TRUE(wait_until([&] { return a.counters().refused_tls > before; })) << certificate;
     EXPECT_EQ(a.counters().links_up, 0u);
@@ -86,8 +86,8 @@ TEST_F(NetTls, the_certificate_of_another_node_or_authority_is_refused) {
 }
 
 TEST_F(NetTls, a_node_without_tls_is_refused) {
-  Station a(secured(1, "one"));
-  Station b(options_of(2));
+  ThreadedNode a(secured(1, "one"));
+  ThreadedNode b(options_of(2));
   b.meet(a);
   EXPECT_TRUE(wait_until([&] { return a.counters().refused_tls >= 1; }));
   EXPECT_EQ(a.counters().links_up, 0u);
@@ -96,11 +96,11 @@ TEST_F(NetTls, a_node_without_tls_is_refused) {
 
 // Nodes that start together dial each other, and then hang up the redundant connection.
 TEST_F(NetTls, a_peer_that_disconnects_is_not_reported_as_lacking_a_certificate) {
-  Station a(secured(1, "one"));
+  ThreadedNode a(secured(1, "one"));
   for (int i = 0; i < 3; ++i) {
-    const Stranger hangs_up(a.port());
+    const RawPeer hangs_up(a.port());
   }
-  Station b(secured(2, "two"));
+  ThreadedNode b(secured(2, "two"));
   b.meet(a);
   ASSERT_TRUE(linked_both_ways(a, b));
   EXPECT_EQ(a.counters().refused_tls, 0u);

@@ -18,11 +18,11 @@ TEST(Net, another_process_of_a_node_is_refused_until_the_first_is_gone) {
   for (const Row& row : rows) {
     Net::Options options = options_of(1);
     options.dead_after = row.dead_after;
-    Station station(options);
-    auto first = std::make_unique<Stranger>(station.port());
+    ThreadedNode station(options);
+    auto first = std::make_unique<RawPeer>(station.port());
     first->greet(Hello{kWireVersion, kCluster, 5, NodeId(2), NodeId(1)});
     ASSERT_TRUE(wait_until([&] { return station.linked(NodeId(2)); }));
-    Stranger second(station.port());
+    RawPeer second(station.port());
     second.greet(Hello{kWireVersion, kCluster, 6, NodeId(2), NodeId(1)});
     EXPECT_TRUE(wait_until([&] { return second.closed(); })) << row.how;
     EXPECT_EQ(station.counters().refused_twins, 1u) << row.how;
@@ -31,7 +31,7 @@ TEST(Net, another_process_of_a_node_is_refused_until_the_first_is_gone) {
       first.reset();
     }
     EXPECT_TRUE(wait_until([&] { return station.downs(NodeId(2)) == 1; })) << row.how;
-    Stranger third(station.port());
+    RawPeer third(station.port());
     third.greet(Hello{kWireVersion, kCluster, 6, NodeId(2), NodeId(1)});
     third.say(framed("I am the new one"));
     EXPECT_TRUE(wait_until([&] { return station.frames(NodeId(2)).size() == 1; })) << row.how;
@@ -40,16 +40,16 @@ TEST(Net, another_process_of_a_node_is_refused_until_the_first_is_gone) {
 
 TEST(Net, a_duplicate_process_learns_of_the_first_and_connects_after_it_exits) {
   for (const uint32_t number : {2, 4}) {  // below and above the peer's id
-    Station peer(options_of(3));
-    Station second(options_of(number));
-    expect_that_the_second_waits(peer, std::make_unique<Station>(options_of(number)), second);
+    ThreadedNode peer(options_of(3));
+    ThreadedNode second(options_of(number));
+    expect_that_the_second_waits(peer, std::make_unique<ThreadedNode>(options_of(number)), second);
   }
 }
 
 TEST(Net, a_duplicate_process_is_also_refused_on_outgoing_connections) {
-  Station first(options_of(2));
-  Station second(options_of(2));
-  Station peer(options_of(1));
+  ThreadedNode first(options_of(2));
+  ThreadedNode second(options_of(2));
+  ThreadedNode peer(options_of(1));
   peer.meet(second);  // the peer is about to dial when `first` connects
   first.meet(peer);
   ASSERT_TRUE(wait_until([&] { return peer.linked(NodeId(2)); }));
@@ -61,12 +61,12 @@ TEST(Net, a_duplicate_process_is_also_refused_on_outgoing_connections) {
 }
 
 TEST(Net, a_duplicate_process_uses_no_peer_while_any_peer_refuses_it) {
-  Station knows(options_of(1));
-  Station has_just_started(options_of(3));
-  Station first(options_of(2));
+  ThreadedNode knows(options_of(1));
+  ThreadedNode has_just_started(options_of(3));
+  ThreadedNode first(options_of(2));
   first.meet(knows);
   ASSERT_TRUE(linked_both_ways(first, knows));
-  Station second(options_of(2));
+  ThreadedNode second(options_of(2));
   second.meet(has_just_started);
   ASSERT_TRUE(linked_both_ways(second, has_just_started));
   second.meet(knows);

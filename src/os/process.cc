@@ -78,13 +78,13 @@ void keep_freed_memory() {
 
 // Frees the blocks that the sweep has allocated. The last blocks made the heap grow, so malloc's
 // trimming is turned on temporarily to shrink the heap again.
-HeapSweep::~HeapSweep() {
+HeapTrimmer::~HeapTrimmer() {
   ::mallopt(M_TRIM_THRESHOLD, 0);
   blocks_.clear();
   keep_freed_memory();
 }
 
-bool HeapSweep::step() {
+bool HeapTrimmer::step() {
   constexpr size_t kStepBytes = 8 * 1024 * 1024;
   // The sweep first allocates large blocks, and then blocks of this size, which fit into the holes
   // left by the Slab allocator's freed 64 KiB chunks.

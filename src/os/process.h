@@ -31,18 +31,18 @@ void raise_descriptor_limit();
 // Returns the soft limit on file descriptors.
 [[nodiscard]] uint64_t descriptor_limit();
 
-// HeapSweep: returns the free pages of the heap to the system, like malloc_trim(). It works in
+// Returns the free pages of the heap to the system, like malloc_trim(). It works in
 // steps, because malloc_trim() blocks for 80 ms after 10 million records were deleted. Each step
 // allocates free blocks and releases their pages with madvise(). The blocks stay allocated until
 // the sweep ends, so that malloc does not hand out the same ones again.
 //
 // It must be used on the main thread. The heaps of other threads are not affected.
-class HeapSweep {
+class HeapTrimmer {
  public:
-  HeapSweep() = default;
-  HeapSweep(const HeapSweep&) = delete;
-  HeapSweep& operator=(const HeapSweep&) = delete;
-  ~HeapSweep();
+  HeapTrimmer() = default;
+  HeapTrimmer(const HeapTrimmer&) = delete;
+  HeapTrimmer& operator=(const HeapTrimmer&) = delete;
+  ~HeapTrimmer();
 
   // Releases up to 8 MiB, which takes a few milliseconds. Returns false when the sweep is complete.
   [[nodiscard]] bool step();

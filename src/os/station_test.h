@@ -47,16 +47,16 @@ bool wait_until(Done done) {
 }
 
 // A node's loop and network in a thread of its own; it records all callbacks.
-class Station final : public env::NetHandler {
+class ThreadedNode final : public env::NetHandler {
  public:
-  explicit Station(Net::Options options) : id(options.self) {
+  explicit ThreadedNode(Net::Options options) : id(options.self) {
     Result<std::unique_ptr<Net>> net = Net::open(loop_, std::move(options));
     EXPECT_TRUE(net.ok()) << net.status().to_string();
     net_ = std::move(net).value();
     net_->set_handler(this);
     thread_ = std::thread([this] { loop_.run(); });
   }
-  ~Station() override {
+  ~ThreadedNode() override {
     loop_.post([this] { net_.reset(); });
     loop_.stop();
     thread_.join();
@@ -106,7 +106,7 @@ class Station final : public env::NetHandler {
   void set_peer(NodeId peer, const std::string& where) {
     on_loop([&](Net& net) { net.set_peer(peer, where); });
   }
-  void meet(Station& other) { set_peer(other.id, other.address()); }
+  void meet(ThreadedNode& other) { set_peer(other.id, other.address()); }
   bool send(NodeId peer, const std::string& frame) {
     return on_loop([&](Net& net) { return net.send(peer, frame); });
   }
@@ -142,14 +142,14 @@ class Station final : public env::NetHandler {
   std::map<NodeId, int> downs_;
 };
 
-inline bool linked_both_ways(Station& a, Station& b) {
+inline bool linked_both_ways(ThreadedNode& a, ThreadedNode& b) {
   return wait_until([&] { return a.linked(b.id) && b.linked(a.id); });
 }
 
 // A fake peer on a raw socket, which can send arbitrary bytes.
-class Stranger {
+class RawPeer {
  public:
-  explicit Stranger(uint16_t port) : socket_(::socket(AF_INET, SOCK_STREAM, 0)) {
+  explicit RawPeer(uint16_t port) : socket_(::socket(AF_INET, SOCK_STREAM, 0)) {
     sockaddr_in address{};
     address.sin_family = AF_INET;
     address.sin_port = htons(port);
@@ -157,7 +157,7 @@ class Stranger {
     const int rc = ::connect(socket_, reinterpret_cast<const sockaddr*>(&address), sizeof(address));
     EXPECT_EQ(rc, 0);
   }
-  ~Stranger() { ::close(socket_); }
+  ~RawPeer() { ::close(socket_); }
   void say(std::string_view bytes) {
     EXPECT_EQ(::send(socket_, bytes.data(), bytes.size(), MSG_NOSIGNAL),
               static_cast<ssize_t>(bytes.size()));
@@ -184,8 +184,8 @@ inline std::string framed(std::string_view bytes) {
 }
 
 // `first` and `second` have the same node id. Checks that `peer` links with only one at a time.
-inline void expect_that_the_second_waits(Station& peer, std::unique_ptr<Station> first,
-                                         Station& second) {
+inline void expect_that_the_second_waits(ThreadedNode& peer, std::unique_ptr<ThreadedNode> first,
+                                         ThreadedNode& second) {
   first->meet(peer);
   ASSERT_TRUE(linked_both_ways(peer, *first));
   EXPECT_EQ(first->on_loop([](Net& net) { return net.other_process(); }), "");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// SyncPace: decides whether a sync may block the loop.
+// InlineSyncPolicy: decides whether a sync may block the loop.
 //
 // An asynchronous sync (io_uring) wakes a kernel worker and then the loop. These two wake-ups cost
 // CPU, and on a virtual machine a third of the time of a fast sync. A blocking sync avoids them,
@@ -18,7 +18,7 @@
 
 namespace quorate::os {
 
-class SyncPace {
+class InlineSyncPolicy {
  public:
   // A batch up to this size counts as small: its sync time hardly depends on its size.
   static constexpr size_t kSmallBytesMax = 32 * 1024;

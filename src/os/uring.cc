@@ -2,13 +2,13 @@
 // The io_uring engine. It writes each file in batches, in one of two ways.
 //
 // If a batch is a single synced write of whole blocks, it goes through the ring as one direct
-// write, which bypasses the page cache (see Direct).
+// write, which bypasses the page cache (see DirectWriter).
 //
 // Any other batch is written with plain system calls, and only its sync goes through the ring. A
 // buffered write just copies memory for a few microseconds, so a kernel worker would gain nothing.
 // A plain system call also reports errors at once.
 //
-// A sync that is expected to be short is a blocking system call (see SyncPace).
+// A sync that is expected to be short is a blocking system call (see InlineSyncPolicy).
 // docs/decisions/disk.md has the measurements.
 #include <fcntl.h>
 #include <liburing.h>
@@ -52,7 +52,7 @@ int sync_here(const FileState& file) {
   return -errno;
 }
 
-class UringEngine final : public Engine, public std::enable_shared_from_this<UringEngine> {
+class UringEngine final : public IoEngine, public std::enable_shared_from_this<UringEngine> {
  public:
   UringEngine(Loop& loop, int completions, bool in_loop)
       : loop_(loop), in_loop_(in_loop), completions_(loop.context(), completions) {}
@@ -96,7 +96,7 @@ class UringEngine final : public Engine, public std::enable_shared_from_this<Uri
 
   Loop& loop_;
   const bool in_loop_;
-  SyncPace pace_;
+  InlineSyncPolicy pace_;
   asio::posix::stream_descriptor completions_;
   uint64_t completion_count_ = 0;
   io_uring ring_{};
@@ -177,9 +177,9 @@ void UringEngine::start(const std::shared_ptr<FileState>& file, bool alone) {
   }
   ++counters_.syncs;
   file->sync_began = loop_.clock().now();
-  file->small = SyncPace::small(bytes);
-  // A short sync is cheaper as a blocking call than through the ring (see SyncPace). But do not
-  // block while network messages wait to be sent, because the sync would delay them.
+  file->small = InlineSyncPolicy::small(bytes);
+  // A short sync is cheaper as a blocking call than through the ring (see InlineSyncPolicy). But do
+  // not block while network messages wait to be sent, because the sync would delay them.
   if (in_loop_ && alone && pace_.may_block(bytes) && !loop_.awaits(Loop::Phase::kSend)) {
     sync_in_loop(file);
   } else {
@@ -328,14 +328,14 @@ void UringEngine::close() {
 
 }  // namespace
 
-Result<std::shared_ptr<Engine>> make_uring_engine(Loop& loop, bool in_loop) {
+Result<std::shared_ptr<IoEngine>> make_uring_engine(Loop& loop, bool in_loop) {
   const int completions = ::eventfd(0, EFD_NONBLOCK | EFD_CLOEXEC);
   if (completions < 0) {
     return failure_of("eventfd", errno);
   }
   const auto engine = std::make_shared<UringEngine>(loop, completions, in_loop);
   RETURN_IF_ERROR(engine->prepare());
-  return std::shared_ptr<Engine>(engine);
+  return std::shared_ptr<IoEngine>(engine);
 }
 
 }  // namespace quorate::os

@@ -26,8 +26,8 @@ constexpr size_t kRoomBytesMin = 16 * 1024;
 constexpr size_t kGrownBytesMax = 1024 * 1024;
 
 // A long frame is sent in parts, so that short frames can go between them. The two highest bits of
-// the size field say whether this is a whole frame, a part, or the last part (enum Piece). The
-// fourth bit pattern, kNoPiece, is invalid.
+// the size field say whether this is a whole frame, a part, or the last part (enum FragmentKind).
+// The fourth bit pattern, kNoPiece, is invalid.
 constexpr uint32_t kSizeMask = (1u << 30) - 1;
 constexpr uint32_t kNoPiece = 1u << 30;
 
@@ -87,7 +87,7 @@ std::optional<Hello> decode_hello(std::string_view bytes) {
   return hello;
 }
 
-FrameHeader frame_header(std::string_view bytes, Piece piece) {
+FrameHeader frame_header(std::string_view bytes, FragmentKind piece) {
   static_assert(limits::kFrameBytesMax <= kSizeMask);
   ASSERT(bytes.size() <= limits::kFrameBytesMax);
   const uint32_t size = static_cast<uint32_t>(bytes.size()) | static_cast<uint32_t>(piece);
@@ -143,7 +143,7 @@ void FrameBuffer::consume(size_t size) {
   begin_ += size;
 }
 
-FrameBuffer::Step FrameBuffer::next(std::string_view& frame) {
+FrameBuffer::ParseStatus FrameBuffer::next(std::string_view& frame) {
   while (end_ - begin_ >= kFrameHeaderBytes) {
     Reader in(waiting());
     const uint32_t field = in.u32();
@@ -151,48 +151,48 @@ FrameBuffer::Step FrameBuffer::next(std::string_view& frame) {
     const uint32_t size = field & kSizeMask;
     const uint32_t piece = field & ~kSizeMask;
     if (size > limits::kFrameBytesMax || piece == kNoPiece) {
-      return Step::kOversized;
+      return ParseStatus::kOversized;
     }
     if (in.left() < size) {
-      return Step::kMore;
+      return ParseStatus::kMore;
     }
     const std::string_view bytes = in.raw(size);
     if (frame_crc(waiting().substr(0, sizeof(field)), bytes) != crc) {
-      return Step::kCorrupt;
+      return ParseStatus::kCorrupt;
     }
     begin_ += kFrameHeaderBytes + size;
-    if (piece != static_cast<uint32_t>(Piece::kWhole)) {
-      const bool last = piece == static_cast<uint32_t>(Piece::kLastPart);
-      const Step step = take_part(bytes, last, frame);
-      if (step != Step::kMore) {
+    if (piece != static_cast<uint32_t>(FragmentKind::kWhole)) {
+      const bool last = piece == static_cast<uint32_t>(FragmentKind::kLastPart);
+      const ParseStatus step = take_part(bytes, last, frame);
+      if (step != ParseStatus::kMore) {
         return step;
       }
     } else if (size > 0) {
       frame = bytes;
-      return Step::kFrame;
+      return ParseStatus::kFrame;
     }
   }
-  return Step::kMore;
+  return ParseStatus::kMore;
 }
 
-FrameBuffer::Step FrameBuffer::take_part(std::string_view bytes, bool last,
-                                         std::string_view& frame) {
+FrameBuffer::ParseStatus FrameBuffer::take_part(std::string_view bytes, bool last,
+                                                std::string_view& frame) {
   if (std::exchange(assembled_, false)) {
     parts_.clear();
   }
   if (parts_.size() + bytes.size() > limits::kFrameBytesMax) {
-    return Step::kOversized;
+    return ParseStatus::kOversized;
   }
   if (parts_.size() >= kGrownBytesMax) {
     parts_.reserve(limits::kFrameBytesMax);
   }
   parts_.append(bytes);
   if (!last) {
-    return Step::kMore;
+    return ParseStatus::kMore;
   }
   assembled_ = true;
   frame = parts_;
-  return Step::kFrame;
+  return ParseStatus::kFrame;
 }
 
 }  // namespace quorate::os

@@ -57,16 +57,17 @@ struct Hello {
 [[nodiscard]] std::optional<Hello> decode_hello(std::string_view bytes);
 
 using FrameHeader = std::array<char, kFrameHeaderBytes>;
-enum class Piece : uint32_t { kWhole = 0, kPart = 1u << 31, kLastPart = 3u << 30 };
+enum class FragmentKind : uint32_t { kWhole = 0, kPart = 1u << 31, kLastPart = 3u << 30 };
 // REQUIRES: bytes.size() <= limits::kFrameBytesMax.
-[[nodiscard]] FrameHeader frame_header(std::string_view bytes, Piece piece = Piece::kWhole);
+[[nodiscard]] FrameHeader frame_header(std::string_view bytes,
+                                       FragmentKind piece = FragmentKind::kWhole);
 
 // A receive buffer that splits a byte stream into frames. Frames are returned in place; only those
 // that arrive in parts are copied. Memory grows with the data that has arrived and not with the
 // value of a size field, so a false size cannot cause a large allocation.
 class FrameBuffer {
  public:
-  enum class Step : uint8_t { kFrame, kMore, kOversized, kCorrupt };
+  enum class ParseStatus : uint8_t { kFrame, kMore, kOversized, kCorrupt };
 
   FrameBuffer();
 
@@ -82,13 +83,13 @@ class FrameBuffer {
   // Extracts the next frame. With kFrame, `frame` is valid until the next call; kMore means that
   // more bytes are needed. After kOversized or kCorrupt the frame boundaries are lost, and the
   // connection must be closed.
-  [[nodiscard]] Step next(std::string_view& frame);
+  [[nodiscard]] ParseStatus next(std::string_view& frame);
   // True if the buffer contains at least the header of another frame.
   [[nodiscard]] bool holds_more() const { return end_ - begin_ >= kFrameHeaderBytes; }
 
  private:
   void make_room();
-  [[nodiscard]] Step take_part(std::string_view bytes, bool last, std::string_view& frame);
+  [[nodiscard]] ParseStatus take_part(std::string_view bytes, bool last, std::string_view& frame);
 
   std::unique_ptr<char[]> bytes_;
   size_t capacity_;

@@ -15,7 +15,7 @@
 namespace quorate::os {
 namespace {
 
-using Step = FrameBuffer::Step;
+using ParseStatus = FrameBuffer::ParseStatus;
 
 std::string random_bytes(Prng& prng, size_t size) {
   std::string bytes(size, '\0');
@@ -102,7 +102,7 @@ TEST(Wire, frames_come_out_whole_and_in_order_however_the_stream_is_cut) {
     for (size_t at = 0; at < stream.size();) {
       at += feed(buffer, std::string_view(stream).substr(at, 1 + prng.below(cut_max)));
       std::string_view frame;
-      while (buffer.next(frame) == Step::kFrame) {
+      while (buffer.next(frame) == ParseStatus::kFrame) {
         received.emplace_back(frame);
       }
     }
@@ -118,7 +118,7 @@ TEST(Wire, any_flipped_bit_of_a_frame_is_detected) {
     FrameBuffer buffer;
     feed(buffer, damaged);
     std::string_view frame;
-    EXPECT_NE(buffer.next(frame), Step::kFrame) << bit;
+    EXPECT_NE(buffer.next(frame), ParseStatus::kFrame) << bit;
   }
 }
 
@@ -127,13 +127,13 @@ TEST(Wire, a_declared_frame_size_allocates_nothing_and_is_refused_above_the_limi
   std::string header = framed(std::string(limits::kFrameBytesMax, 'x')).substr(0, 8);
   feed(buffer, header);
   std::string_view frame;
-  EXPECT_EQ(buffer.next(frame), Step::kMore);
+  EXPECT_EQ(buffer.next(frame), ParseStatus::kMore);
   EXPECT_LT(buffer.space().size(), 1024u * 1024u);
   FrameBuffer other;
   const auto size = static_cast<uint32_t>(limits::kFrameBytesMax + 1);
   std::memcpy(header.data(), &size, sizeof(size));
   feed(other, header);
-  EXPECT_EQ(other.next(frame), Step::kOversized);
+  EXPECT_EQ(other.next(frame), ParseStatus::kOversized);
 }
 
 TEST(Wire, the_largest_frame_passes) {
@@ -141,55 +141,55 @@ TEST(Wire, the_largest_frame_passes) {
   FrameBuffer buffer;
   std::string_view frame;
   for (size_t at = 0; at < stream.size();) {
-    ASSERT_EQ(buffer.next(frame), Step::kMore);
+    ASSERT_EQ(buffer.next(frame), ParseStatus::kMore);
     at += feed(buffer, std::string_view(stream).substr(at));
   }
-  ASSERT_EQ(buffer.next(frame), Step::kFrame);
+  ASSERT_EQ(buffer.next(frame), ParseStatus::kFrame);
   EXPECT_EQ(frame.size(), limits::kFrameBytesMax);
   EXPECT_LT(buffer.space().size(), limits::kFrameBytesMax) << "the memory is given back";
 }
 
-std::string framed_as(Piece piece, std::string_view bytes) {
+std::string framed_as(FragmentKind piece, std::string_view bytes) {
   const FrameHeader header = frame_header(bytes, piece);
   return std::string(header.data(), header.size()) + std::string(bytes);
 }
 
 TEST(Wire, fragmented_frames_are_reassembled_with_other_frames_between_them) {
   FrameBuffer buffer;
-  const std::string stream = framed_as(Piece::kPart, "long") + framed("word") +
-                             framed_as(Piece::kPart, " and") + framed({}) +
-                             framed_as(Piece::kLastPart, " longer") +
-                             framed_as(Piece::kLastPart, "next") + framed("end");
+  const std::string stream = framed_as(FragmentKind::kPart, "long") + framed("word") +
+                             framed_as(FragmentKind::kPart, " and") + framed({}) +
+                             framed_as(FragmentKind::kLastPart, " longer") +
+                             framed_as(FragmentKind::kLastPart, "next") + framed("end");
   std::vector<std::string> frames;
   for (const char byte : stream) {
     ASSERT_EQ(feed(buffer, {&byte, 1}), 1u);
     std::string_view frame;
-    Step step = Step::kFrame;
-    while ((step = buffer.next(frame)) == Step::kFrame) {
+    ParseStatus step = ParseStatus::kFrame;
+    while ((step = buffer.next(frame)) == ParseStatus::kFrame) {
       frames.emplace_back(frame);
     }
-    ASSERT_EQ(step, Step::kMore);
+    ASSERT_EQ(step, ParseStatus::kMore);
   }
   EXPECT_EQ(frames, (std::vector<std::string>{"word", "long and longer", "next", "end"}));
 }
 
 TEST(Wire, fragments_whose_total_size_exceeds_the_limit_are_refused) {
   FrameBuffer buffer;
-  const std::string part = framed_as(Piece::kPart, std::string(1024 * 1024, 'x'));
+  const std::string part = framed_as(FragmentKind::kPart, std::string(1024 * 1024, 'x'));
   size_t parts = 0;
   std::string_view frame;
-  Step step = Step::kMore;
-  for (; step == Step::kMore && parts < 100; ++parts) {
-    for (size_t at = 0; at < part.size() && step == Step::kMore;) {
+  ParseStatus step = ParseStatus::kMore;
+  for (; step == ParseStatus::kMore && parts < 100; ++parts) {
+    for (size_t at = 0; at < part.size() && step == ParseStatus::kMore;) {
       at += feed(buffer, std::string_view(part).substr(at));
       step = buffer.next(frame);
     }
   }
-  EXPECT_EQ(step, Step::kOversized);
+  EXPECT_EQ(step, ParseStatus::kOversized);
   EXPECT_EQ(parts, limits::kFrameBytesMax / (1024 * 1024) + 1);
   FrameBuffer other;
   feed(other, std::string("\0\0\0\x40\0\0\0\0", 8));
-  EXPECT_EQ(other.next(frame), Step::kOversized) << "the last part, and none";
+  EXPECT_EQ(other.next(frame), ParseStatus::kOversized) << "the last part, and none";
 }
 
 TEST(Wire, arbitrary_bytes_are_handled_safely) {
@@ -197,8 +197,8 @@ TEST(Wire, arbitrary_bytes_are_handled_safely) {
   for (int round = 0; round < 2'000; ++round) {
     FrameBuffer buffer;
     std::string_view frame;
-    Step step = Step::kMore;
-    for (int i = 0; i < 10 && step == Step::kMore; ++i) {
+    ParseStatus step = ParseStatus::kMore;
+    for (int i = 0; i < 10 && step == ParseStatus::kMore; ++i) {
       std::string bytes = random_bytes(prng, prng.below(40));
       std::fill(bytes.begin(), bytes.begin() + static_cast<long>(bytes.size() / 2), '\0');
       feed(buffer, bytes);

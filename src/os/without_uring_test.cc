@@ -43,7 +43,8 @@ TEST(Disk, where_io_uring_is_forbidden_the_plain_engine_serves) {
       ::_exit(1);
     }
     Result<std::unique_ptr<env::File>> file = (*disk)->open("f", env::OpenMode::kCreate);
-    (*file)->write(0, {"x"}, env::Sync::kData, [](Status status) { ::_exit(status.ok() ? 0 : 2); });
+    (*file)->write(0, {"x"}, env::SyncMode::kData,
+                   [](Status status) { ::_exit(status.ok() ? 0 : 2); });
     loop.turn();
     ::_exit(3);
   }

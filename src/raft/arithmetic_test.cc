@@ -66,22 +66,25 @@ TEST(quorum, votes_are_won_by_more_than_half_and_lost_when_that_is_out_of_reach)
     size_t voters;
     size_t yes;
     size_t no;
-    Tally tally;
+    VoteResult tally;
   };
   const Row rows[] = {
-      {0, 0, 0, Tally::kWon},     {1, 0, 0, Tally::kPending}, {1, 1, 0, Tally::kWon},
-      {1, 0, 1, Tally::kLost},    {2, 1, 0, Tally::kPending}, {2, 1, 1, Tally::kLost},
-      {3, 1, 1, Tally::kPending}, {3, 2, 0, Tally::kWon},     {3, 0, 2, Tally::kLost},
-      {4, 2, 1, Tally::kPending}, {4, 2, 2, Tally::kLost},    {4, 3, 0, Tally::kWon},
-      {5, 2, 2, Tally::kPending}, {5, 3, 2, Tally::kWon},     {5, 2, 3, Tally::kLost},
+      {0, 0, 0, VoteResult::kWon},     {1, 0, 0, VoteResult::kPending},
+      {1, 1, 0, VoteResult::kWon},     {1, 0, 1, VoteResult::kLost},
+      {2, 1, 0, VoteResult::kPending}, {2, 1, 1, VoteResult::kLost},
+      {3, 1, 1, VoteResult::kPending}, {3, 2, 0, VoteResult::kWon},
+      {3, 0, 2, VoteResult::kLost},    {4, 2, 1, VoteResult::kPending},
+      {4, 2, 2, VoteResult::kLost},    {4, 3, 0, VoteResult::kWon},
+      {5, 2, 2, VoteResult::kPending}, {5, 3, 2, VoteResult::kWon},
+      {5, 2, 3, VoteResult::kLost},
   };
   for (const Row& row : rows) {
     EXPECT_EQ(tally_of(row.voters, row.yes, row.no), row.tally);
   }
-  EXPECT_EQ(both(Tally::kWon, Tally::kWon), Tally::kWon);
-  EXPECT_EQ(both(Tally::kWon, Tally::kPending), Tally::kPending);
-  EXPECT_EQ(both(Tally::kLost, Tally::kPending), Tally::kLost);
-  EXPECT_EQ(both(Tally::kPending, Tally::kLost), Tally::kLost);
+  EXPECT_EQ(both(VoteResult::kWon, VoteResult::kWon), VoteResult::kWon);
+  EXPECT_EQ(both(VoteResult::kWon, VoteResult::kPending), VoteResult::kPending);
+  EXPECT_EQ(both(VoteResult::kLost, VoteResult::kPending), VoteResult::kLost);
+  EXPECT_EQ(both(VoteResult::kPending, VoteResult::kLost), VoteResult::kLost);
 }
 
 TEST(quorum, any_two_quorums_of_consecutive_configurations_intersect) {
@@ -91,7 +94,8 @@ TEST(quorum, any_two_quorums_of_consecutive_configurations_intersect) {
     for (uint32_t a = 0; a < (1u << n); ++a) {
       for (uint32_t b = 0; b < (1u << (n + 1)); ++b) {
         const auto size = [](uint32_t set) { return static_cast<size_t>(std::popcount(set)); };
-        if (tally_of(n, size(a), 0) == Tally::kWon && tally_of(n + 1, size(b), 0) == Tally::kWon) {
+        if (tally_of(n, size(a), 0) == VoteResult::kWon &&
+            tally_of(n + 1, size(b), 0) == VoteResult::kWon) {
           ASSERT_NE(a & b, 0u);
         }
       }
@@ -104,7 +108,7 @@ TEST(quorum, any_two_quorums_of_consecutive_configurations_intersect) {
 TEST(progress, a_rejection_moves_the_next_index_back_to_where_the_logs_may_match) {
   struct Row {
     const char* what;
-    Flow flow;
+    ProgressState flow;
     uint64_t match;
     uint64_t next;
     uint64_t previous;  // the previous index of the rejected append
@@ -114,14 +118,15 @@ TEST(progress, a_rejection_moves_the_next_index_back_to_where_the_logs_may_match
     uint64_t next_after;
   };
   const Row rows[] = {
-      {"probe, hint far back", Flow::kProbe, 0, 10, 9, 3, true, 0, 4},
-      {"probe, hint at zero", Flow::kProbe, 0, 10, 9, 0, true, 0, 1},
-      {"probe, an answer to an older probe", Flow::kProbe, 0, 5, 9, 3, false, 0, 5},
-      {"probe, never below match", Flow::kProbe, 4, 10, 9, 4, true, 4, 5},
-      {"replicate, a gap", Flow::kReplicate, 4, 10, 8, 6, true, 4, 7},
-      {"replicate, the follower lost what it had", Flow::kReplicate, 6, 10, 8, 2, true, 2, 3},
-      {"replicate, refused at match itself", Flow::kReplicate, 6, 10, 6, 6, true, 5, 6},
-      {"snapshot, nothing to do", Flow::kSnapshot, 0, 10, 9, 3, false, 0, 10},
+      {"probe, hint far back", ProgressState::kProbe, 0, 10, 9, 3, true, 0, 4},
+      {"probe, hint at zero", ProgressState::kProbe, 0, 10, 9, 0, true, 0, 1},
+      {"probe, an answer to an older probe", ProgressState::kProbe, 0, 5, 9, 3, false, 0, 5},
+      {"probe, never below match", ProgressState::kProbe, 4, 10, 9, 4, true, 4, 5},
+      {"replicate, a gap", ProgressState::kReplicate, 4, 10, 8, 6, true, 4, 7},
+      {"replicate, the follower lost what it had", ProgressState::kReplicate, 6, 10, 8, 2, true, 2,
+       3},
+      {"replicate, refused at match itself", ProgressState::kReplicate, 6, 10, 6, 6, true, 5, 6},
+      {"snapshot, nothing to do", ProgressState::kSnapshot, 0, 10, 9, 3, false, 0, 10},
   };
   for (const Row& row : rows) {
     Progress peer;
@@ -132,7 +137,7 @@ TEST(progress, a_rejection_moves_the_next_index_back_to_where_the_logs_may_match
     EXPECT_EQ(peer.match.value(), row.match_after) << row.what;
     EXPECT_EQ(peer.next.value(), row.next_after) << row.what;
     if (row.acted) {
-      EXPECT_EQ(peer.flow, Flow::kProbe) << row.what;
+      EXPECT_EQ(peer.flow, ProgressState::kProbe) << row.what;
     }
   }
 }
@@ -170,7 +175,7 @@ TEST(progress, a_probe_waits_for_its_answer_and_then_replicates) {
   EXPECT_FALSE(peer.may_append(Options()));
   EXPECT_EQ(peer.next, Index(5));
   EXPECT_TRUE(peer.acknowledge(Index(7)));
-  EXPECT_EQ(peer.flow, Flow::kReplicate);
+  EXPECT_EQ(peer.flow, ProgressState::kReplicate);
   EXPECT_EQ(peer.next, Index(8));
 }
 
@@ -190,7 +195,7 @@ TEST(progress, the_inflight_byte_count_stays_correct_in_a_long_pipeline) {
 
 // ---- configurations ----------------------------------------------------------------------------
 
-Change change(ChangeKind kind, uint32_t node) { return {kind, NodeId(node)}; }
+MemberChange change(ChangeKind kind, uint32_t node) { return {kind, NodeId(node)}; }
 constexpr ChangeKind kVoter = ChangeKind::kAddVoter;
 constexpr ChangeKind kLearner = ChangeKind::kAddLearner;
 constexpr ChangeKind kGone = ChangeKind::kRemove;
@@ -273,7 +278,7 @@ Entry config_entry(uint64_t index, const ConfigChange& change) {
 }
 
 TEST(configs, the_newest_configuration_applies_until_its_entry_is_truncated) {
-  Configs configs(Index(0), make({1}));
+  ConfigHistory configs(Index(0), make({1}));
   configs.add(config_entry(3, {{change(kVoter, 2)}}));
   configs.add(config_entry(5, {{change(kVoter, 3)}}));
   EXPECT_EQ(configs.newest(), make({1, 2, 3}));
@@ -289,7 +294,7 @@ TEST(configs, the_newest_configuration_applies_until_its_entry_is_truncated) {
 }
 
 TEST(configs, a_configuration_entry_added_out_of_order_is_applied_in_index_order) {
-  Configs configs(Index(0), make({1}));
+  ConfigHistory configs(Index(0), make({1}));
   configs.add(config_entry(5, {{change(kVoter, 3)}}));
   EXPECT_EQ(configs.newest(), make({1, 3}));
   configs.add(config_entry(3, {{change(kVoter, 2)}}));
@@ -299,7 +304,7 @@ TEST(configs, a_configuration_entry_added_out_of_order_is_applied_in_index_order
 }
 
 TEST(configs, an_entry_with_the_full_configuration_needs_no_earlier_entries) {
-  Configs configs(Index(0), Config());
+  ConfigHistory configs(Index(0), Config());
   Entry entry = config_entry(7, {});
   entry.payload = Buffer::adopt(encode({{change(kVoter, 4)}}, make({1, 2, 3, 4})));
   configs.add(entry);
@@ -307,7 +312,7 @@ TEST(configs, an_entry_with_the_full_configuration_needs_no_earlier_entries) {
 }
 
 TEST(configs, a_payload_that_does_not_decode_changes_nothing) {
-  Configs configs(Index(0), make({1}));
+  ConfigHistory configs(Index(0), make({1}));
   Entry entry = config_entry(1, {});
   entry.payload = Buffer::copy("\x07garbage");
   configs.add(entry);
@@ -317,7 +322,7 @@ TEST(configs, a_payload_that_does_not_decode_changes_nothing) {
 // ---- reads -------------------------------------------------------------------------------------
 
 TEST(heartbeat_rounds, round_numbers_always_increase_and_never_overstate_their_send_time) {
-  Rounds rounds;
+  HeartbeatRounds rounds;
   const Instant now = Instant::from_nanos(5000);
   const uint64_t first = rounds.begin(now);
   const uint64_t second = rounds.begin(now);

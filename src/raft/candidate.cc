@@ -172,7 +172,7 @@ void Node::Core::record_vote(NodeId from, bool granted) {
     return;
   }
   votes.emplace_back(from, granted);
-  const Tally result = tally(configs.newest(), [&](NodeId node) {
+  const VoteResult result = tally(configs.newest(), [&](NodeId node) {
     for (const auto& [voter, yes] : votes) {
       if (voter == node) {
         return yes ? Vote::kYes : Vote::kNo;
@@ -180,9 +180,9 @@ void Node::Core::record_vote(NodeId from, bool granted) {
     }
     return Vote::kMissing;
   });
-  if (result == Tally::kLost) {
+  if (result == VoteResult::kLost) {
     become_follower(term, NodeId());
-  } else if (result == Tally::kWon) {
+  } else if (result == VoteResult::kWon) {
     if (candidate.real) {
       become_leader();
     } else {

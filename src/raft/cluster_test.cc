@@ -32,8 +32,8 @@ void Disk::compact(Index through) {
   lost.erase(lost.begin(), lost.upper_bound(through.value()));
 }
 
-Restored Disk::restored() const {
-  Restored restored;
+RestoredState Disk::restored() const {
+  RestoredState restored;
   restored.hard_state = state;
   restored.snapshot = snapshot;
   restored.last =
@@ -187,7 +187,7 @@ bool Cluster::persist_one(uint32_t id) {
   if (replica.unsynced.empty() || replica.node == nullptr) {
     return false;
   }
-  Unsynced next = std::move(replica.unsynced.front());
+  UnsyncedWrite next = std::move(replica.unsynced.front());
   replica.unsynced.pop_front();
   if (next.state.has_value()) {
     replica.durable.state = *next.state;

@@ -29,11 +29,11 @@ struct Disk {
 
   void write(const Entries& entries);
   void compact(Index through);
-  [[nodiscard]] Restored restored() const;
+  [[nodiscard]] RestoredState restored() const;
 };
 
 // State and entries that are not synced yet, and the messages that must wait for them.
-struct Unsynced {
+struct UnsyncedWrite {
   std::optional<HardState> state;
   Entries entries;
   std::vector<Message> after;
@@ -56,7 +56,7 @@ struct Replica {
   std::unique_ptr<Node> node;  // null while crashed
   Disk written;
   Disk durable;
-  std::deque<Unsynced> unsynced;
+  std::deque<UnsyncedWrite> unsynced;
   std::deque<std::function<void()>> io;  // snapshot work that the owner has not yet done
   Machine machine;
   Index told;  // the machine may apply up to this index

@@ -58,7 +58,7 @@ Result<Config> leave_joint(const Config& config) {
   return next;
 }
 
-Status add_voter(Config& next, const Change& change) {
+Status add_voter(Config& next, const MemberChange& change) {
   if (contains(next.voters, change.node)) {
     return Status(Code::kAlreadyExists, "the node is already a voter");
   }
@@ -67,7 +67,7 @@ Status add_voter(Config& next, const Change& change) {
   return Status::success();
 }
 
-Status add_learner(Config& next, const Change& change) {
+Status add_learner(Config& next, const MemberChange& change) {
   if (contains(next.learners, change.node)) {
     return Status(Code::kAlreadyExists, "the node is already a learner");
   }
@@ -76,7 +76,7 @@ Status add_learner(Config& next, const Change& change) {
   return Status::success();
 }
 
-Status remove(Config& next, const Change& change) {
+Status remove(Config& next, const MemberChange& change) {
   if (!contains(next.voters, change.node) && !contains(next.learners, change.node)) {
     return Status(Code::kNotFound, "the node is not a member");
   }
@@ -85,7 +85,7 @@ Status remove(Config& next, const Change& change) {
   return Status::success();
 }
 
-Status apply_one(Config& next, const Change& change) {
+Status apply_one(Config& next, const MemberChange& change) {
   if (change.node.none()) {
     return Status(Code::kInvalidArgument, "a change must name a node");
   }
@@ -220,7 +220,7 @@ Result<Config> apply_change(const Config& config, const ConfigChange& change) {
   }
   RETURN_IF_ERROR(check_changes(change));
   Config next = config;
-  for (const Change& one : change.changes) {
+  for (const MemberChange& one : change.changes) {
     RETURN_IF_ERROR(apply_one(next, one));
   }
   // If at most one voter is added or removed, every old majority overlaps every new majority. A
@@ -262,7 +262,7 @@ std::string encode(const ConfigChange& change) {
   Writer out(bytes);
   out.boolean(change.joint);
   out.varint(change.changes.size());
-  for (const Change& one : change.changes) {
+  for (const MemberChange& one : change.changes) {
     out.u8(static_cast<uint8_t>(one.kind));
     out.id(one.node);
   }
@@ -303,17 +303,17 @@ std::optional<Config> decode_config_result(std::string_view bytes) {
   return config;
 }
 
-Configs::Configs(Index base, Config config) { reset(base, std::move(config)); }
+ConfigHistory::ConfigHistory(Index base, Config config) { reset(base, std::move(config)); }
 
-void Configs::reset(Index base, Config config) {
+void ConfigHistory::reset(Index base, Config config) {
   all_.clear();
-  all_.push_back(Step{base, {}, std::move(config), true});
+  all_.push_back(ConfigEntry{base, {}, std::move(config), true});
 }
 
 // Recomputes the configurations in all_ from position `first` on, by applying each change to the
 // configuration before it. An invalid change leaves the configuration as it was. An element is
 // skipped if its log entry contained the resulting configuration (`stated`).
-void Configs::replay(size_t first) {
+void ConfigHistory::replay(size_t first) {
   ASSERT(first > 0 && first <= all_.size());
   for (size_t i = first; i < all_.size(); ++i) {
     if (all_[i].stated) {
@@ -328,14 +328,14 @@ void Configs::replay(size_t first) {
   }
 }
 
-void Configs::add(const Entry& entry) {
+void ConfigHistory::add(const Entry& entry) {
   ASSERT(entry.kind == EntryKind::kConfig && entry.index > all_.front().index);
   Result<ConfigChange> change = decode_config_change(entry.payload.view());
   if (!change.ok()) {
     return;
   }
   const auto at = std::find_if(all_.begin(), all_.end(),
-                               [&](const Step& step) { return step.index >= entry.index; });
+                               [&](const ConfigEntry& step) { return step.index >= entry.index; });
   // If the entry was lost on disk and has been fetched again from a peer, its configuration may
   // still be in the list.
   if (at != all_.end() && at->index == entry.index) {
@@ -343,12 +343,12 @@ void Configs::add(const Entry& entry) {
   }
   std::optional<Config> result = decode_config_result(entry.payload.view());
   const bool stated = result.has_value();
-  const auto added = all_.insert(
-      at, Step{entry.index, *std::move(change), std::move(result).value_or(Config()), stated});
+  const auto added = all_.insert(at, ConfigEntry{entry.index, *std::move(change),
+                                                 std::move(result).value_or(Config()), stated});
   replay(static_cast<size_t>(added - all_.begin()));
 }
 
-bool Configs::truncate(Index last) {
+bool ConfigHistory::truncate(Index last) {
   const size_t before = all_.size();
   while (all_.size() > 1 && all_.back().index > last) {
     all_.pop_back();
@@ -356,7 +356,7 @@ bool Configs::truncate(Index last) {
   return all_.size() != before;
 }
 
-void Configs::compact(Index base) {
+void ConfigHistory::compact(Index base) {
   // Keep the newest configuration at or before `base`, because it is the snapshot's configuration.
   size_t kept = 0;
   while (kept + 1 < all_.size() && all_[kept + 1].index <= base) {
@@ -365,15 +365,15 @@ void Configs::compact(Index base) {
   all_.erase(all_.begin(), all_.begin() + static_cast<std::ptrdiff_t>(kept));
 }
 
-void Configs::rebase(Index base, Config config) {
+void ConfigHistory::rebase(Index base, Config config) {
   compact(base);
-  all_.front() = Step{base, {}, std::move(config), true};
+  all_.front() = ConfigEntry{base, {}, std::move(config), true};
   if (all_.size() > 1) {
     replay(1);
   }
 }
 
-const Config& Configs::at(Index index) const {
+const Config& ConfigHistory::at(Index index) const {
   size_t i = all_.size() - 1;
   while (i > 0 && all_[i].index > index) {
     --i;

@@ -8,7 +8,7 @@
 //   voters {1 2 3} --add 4, remove 1--> {2 3 4} & {1 2 3} --leave joint--> {2 3 4}
 //
 // A configuration takes effect as soon as its entry is appended, and is undone if the entry is
-// truncated. The class Configs therefore keeps one configuration per config entry in the log.
+// truncated. The class ConfigHistory therefore keeps one configuration per config entry in the log.
 #pragma once
 
 #include <optional>
@@ -50,9 +50,9 @@ void encode(const Config& config, Writer& out);
 [[nodiscard]] std::optional<Config> decode_config_result(std::string_view bytes);
 
 // The configurations in the log, oldest first. The first is that of the snapshot and always exists.
-class Configs {
+class ConfigHistory {
  public:
-  Configs(Index base, Config config);
+  ConfigHistory(Index base, Config config);
 
   // Records a kConfig entry that was appended, or that repairs a lost entry in the middle of the
   // log. An invalid payload is ignored. Every replica ignores it, so they still agree on the
@@ -74,7 +74,7 @@ class Configs {
   [[nodiscard]] const Config& at(Index index) const;
 
  private:
-  struct Step {
+  struct ConfigEntry {
     Index index;
     ConfigChange change;
     Config config;
@@ -84,7 +84,7 @@ class Configs {
   // configuration before it.
   void replay(size_t first);
 
-  std::vector<Step> all_;
+  std::vector<ConfigEntry> all_;
 };
 
 }  // namespace quorate::raft

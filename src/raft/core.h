@@ -32,7 +32,7 @@ namespace quorate::raft {
 // A read for which a follower has asked the leader for a read index. `context` is the caller's id
 // for the read. Responses are matched by `number`, because a retry has the same `context` and must
 // not receive the response to the first attempt.
-struct AskedRead {
+struct ForwardedRead {
   uint64_t number = 0;
   uint64_t context = 0;
   Instant expires;
@@ -55,7 +55,7 @@ struct Follower {
   // that has lost data may have forgotten a newer term, so it needs this proof that the leader is
   // not deposed; see end_suspicion().
   bool vouched = false;
-  std::vector<AskedRead> reads;
+  std::vector<ForwardedRead> reads;
 };
 
 struct Candidate {
@@ -64,7 +64,7 @@ struct Candidate {
   std::vector<std::pair<NodeId, bool>> votes;
 };
 
-struct Transfer {
+struct LeaderTransfer {
   NodeId target;
   Instant expires;
   bool sent = false;  // TimeoutNow has been sent
@@ -76,7 +76,7 @@ struct Leader {
   // True once this leader has sent TimeoutNow. It then serves no lease reads for the rest of its
   // term.
   bool lease_given_up = false;
-  Rounds rounds;
+  HeartbeatRounds rounds;
   Instant heartbeat_at;
   Instant lease_until;
   // When to send the commit index in a heartbeat, unless an append has carried it by then.
@@ -86,7 +86,7 @@ struct Leader {
   // proposals are refused while the total is too large.
   size_t uncommitted_bytes = 0;
   Index settled;
-  Few<Progress, 2> peers;  // sorted by node; excludes the leader
+  SmallVector<Progress, 2> peers;  // sorted by node; excludes the leader
   ReadQueue reads;
   // The time of the last activity. The group stops its heartbeats (goes quiet) once it has been
   // idle for Options::quiet_after.
@@ -98,11 +98,11 @@ struct Leader {
   uint64_t settled_round = 0;  // the newest heartbeat round that a quorum has answered
   // The number of the first heartbeat round after the group's last idle (quiet) period.
   uint64_t waking_round = 0;
-  Transfer transfer;  // the leadership transfer in progress; none if its target is zero
+  LeaderTransfer transfer;  // the leadership transfer in progress; none if its target is zero
 };
 
 // A snapshot that is being received.
-struct Receiving {
+struct IncomingSnapshot {
   SnapshotMeta snapshot;
   uint64_t offset = 0;   // the next expected byte
   bool writing = false;  // true while a chunk is being written to disk
@@ -112,16 +112,16 @@ struct Receiving {
 
 // A peer's request for copies of entries that are damaged on its own disk. The request waits here
 // while the entries are read from disk.
-struct Serving {
+struct PendingRepair {
   NodeId peer;
   Index first;
 };
 
 struct Node::Core {
-  Core(const Options& options_in, Restored restored, Instant start);
+  Core(const Options& options_in, RestoredState restored, Instant start);
 
   // ---- node.cc ------------------------------------------------------------------------------
-  void set_timing(const Timing& told);
+  void set_timing(const PeerTiming& told);
   void note_now(Instant instant);
   void step(Message& message);
   bool settle_term(const Message& message);
@@ -153,10 +153,10 @@ struct Node::Core {
   [[nodiscard]] bool has_ready() const;
   void take_ready(Ready& ready);
   void take_durable(Ready& ready);
-  void take_duties(Duties& duties);
-  void take_newest(Duties& duties);
+  void take_duties(ReadyState& duties);
+  void take_newest(ReadyState& duties);
   [[nodiscard]] bool take_commit(Index& index);
-  void save_state(Duties& duties);
+  void save_state(ReadyState& duties);
   [[nodiscard]] bool at_ease() const;
   [[nodiscard]] Index appliable() const;
   void on_persisted(const PersistPoint& point);
@@ -208,7 +208,7 @@ struct Node::Core {
   void on_repair(NodeId from, const RepairRequest& question);
   void on_repair_answer(const RepairAnswer& answer);
   void answer_repair(NodeId peer, Entries entries);
-  void on_hole(const Hole& hole);
+  void on_hole(const LogHole& hole);
   void retire();
   bool fill(const Entry& entry);
   [[nodiscard]] std::optional<Message> farewell() const;
@@ -255,8 +255,8 @@ struct Node::Core {
   void send_append(Progress& peer, Entries entries);
   void on_append_answer(Progress& peer, const AppendAnswer& answer);
   void on_acknowledgement(Progress& peer, Index index);
-  [[nodiscard]] bool propose_single(SingleAppend& append, Receivers& followers, Duties& duties);
-  [[nodiscard]] bool accept_single(const SingleAppend& append, NodeId from, Duties& duties);
+  [[nodiscard]] bool propose_single(SingleAppend& append, Receivers& followers, ReadyState& duties);
+  [[nodiscard]] bool accept_single(const SingleAppend& append, NodeId from, ReadyState& duties);
   [[nodiscard]] bool acknowledged(const Acknowledgement& answer, NodeId from);
   void on_log_read(NodeId peer, Index first, Entries entries);
   void on_link(NodeId peer, bool up);
@@ -306,7 +306,7 @@ struct Node::Core {
   uint64_t state_number = 0;
   uint64_t persisted_number = 0;
   uint64_t changes = 0;  // see Node::changes()
-  std::unique_ptr<Receiving> receiving;
+  std::unique_ptr<IncomingSnapshot> receiving;
   std::unique_ptr<Ready> outbox;  // allocated on first use
   NodeId vote;
   bool spoken = false;       // true if the outbox may contain something
@@ -337,21 +337,21 @@ struct Node::Core {
   int greatest_priority = 0;  // the highest priority among the voters
   std::variant<Follower, Candidate, Leader> role;
   Options options;
-  Timing timing;
+  PeerTiming timing;
   // The range of the election timeout: the values from `options`, increased on a slow network. They
   // do not affect how long a follower rejects vote requests after a leader's message. That period
   // is always options.election_timeout_min.
   Duration timeout_min;
   Duration timeout_max;
   // The fields from here on are rarely used, so Node::prefetch() skips them.
-  Configs configs;
+  ConfigHistory configs;
   // The original value of Options::inflight_bytes_max. It is saved here because set_timing() raises
   // the value in `options` when the round-trip time is long.
   size_t near_window_bytes;
   uint64_t asked_number = 0;
   uint64_t context_max = 0;  // the largest read context so far; a larger one is not a retry
-  std::vector<Serving> serving;
-  Few<NodeId, 1> cut;  // nodes whose link is down
+  std::vector<PendingRepair> serving;
+  SmallVector<NodeId, 1> cut;  // nodes whose link is down
 };
 
 }  // namespace quorate::raft

@@ -1,8 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Few: a small vector that stores up to N elements inline. It suits lists that nearly always hold
-// one or two elements and are created so often that heap allocation would dominate their cost.
+// SmallVector: a small vector that stores up to N elements inline. It suits lists that nearly
+// always hold one or two elements and are created so often that heap allocation would dominate
+// their cost.
 //
-// Moving a Few with inline storage moves the individual elements.
+// Moving a SmallVector with inline storage moves the individual elements.
 #pragma once
 
 #include <algorithm>
@@ -20,7 +21,7 @@
 namespace quorate {
 
 template <class T, size_t N>
-class Few {
+class SmallVector {
   static_assert(N > 0 && std::is_nothrow_move_constructible_v<T>);
 
  public:
@@ -28,28 +29,28 @@ class Few {
   using iterator = T*;
   using const_iterator = const T*;
 
-  Few() noexcept {}
-  Few(std::initializer_list<T> values) : Few(values.begin(), values.end()) {}
+  SmallVector() noexcept {}
+  SmallVector(std::initializer_list<T> values) : SmallVector(values.begin(), values.end()) {}
   template <std::forward_iterator It>
-  Few(It first, It last) {
+  SmallVector(It first, It last) {
     append(first, last);
   }
-  Few(const Few& other) { append(other.begin(), other.end()); }
-  Few(Few&& other) noexcept { move_from(other); }
-  Few& operator=(const Few& other) {
+  SmallVector(const SmallVector& other) { append(other.begin(), other.end()); }
+  SmallVector(SmallVector&& other) noexcept { move_from(other); }
+  SmallVector& operator=(const SmallVector& other) {
     if (this != &other) {
       assign(other.begin(), other.end());
     }
     return *this;
   }
-  Few& operator=(Few&& other) noexcept {
+  SmallVector& operator=(SmallVector&& other) noexcept {
     if (this != &other) {
       release();
       move_from(other);
     }
     return *this;
   }
-  ~Few() { release(); }
+  ~SmallVector() { release(); }
 
   [[nodiscard]] bool empty() const { return size_ == 0; }
   [[nodiscard]] size_t size() const { return size_; }
@@ -125,14 +126,14 @@ class Few {
   // Frees the heap storage if the elements fit inline.
   void shrink_to_fit() {
     if (!is_inside() && size_ <= N) {
-      Few few;
+      SmallVector few;
       std::move(begin(), end(), std::back_inserter(few));
       release();
       move_from(few);
     }
   }
 
-  bool operator==(const Few& other) const {
+  bool operator==(const SmallVector& other) const {
     return std::equal(begin(), end(), other.begin(), other.end());
   }
 
@@ -154,7 +155,7 @@ class Few {
     give_back();
   }
   // REQUIRES: this vector is empty and uses inline storage.
-  void move_from(Few& other) {
+  void move_from(SmallVector& other) {
     if (other.is_inside()) {
       std::uninitialized_move(other.begin(), other.end(), inside());
       size_ = other.size_;

@@ -284,7 +284,7 @@ void Node::Core::on_read_index_answer(NodeId from, const ReadIndexAnswer& answer
   if (follower == nullptr || follower->leader != from) {
     return;
   }
-  std::erase_if(follower->reads, [&](const AskedRead& read) {
+  std::erase_if(follower->reads, [&](const ForwardedRead& read) {
     if (read.number != answer.number) {
       return false;
     }
@@ -303,7 +303,7 @@ void Node::Core::expire_reads() {
   if (follower == nullptr) {
     return;
   }
-  std::erase_if(follower->reads, [&](const AskedRead& read) {
+  std::erase_if(follower->reads, [&](const ForwardedRead& read) {
     if (read.expires > now) {
       return false;
     }
@@ -328,7 +328,7 @@ void Node::Core::ask_for_repair() {
     repair_at = Instant::never();
     return;
   }
-  const Hole& hole = log.holes().front();
+  const LogHole& hole = log.holes().front();
   for (const NodeId node : members(configs.newest())) {
     if (node != options.id) {
       out().messages.push_back(make(node, RepairRequest{hole.first, hole.last}));
@@ -342,7 +342,7 @@ void Node::Core::ask_for_repair() {
 void Node::Core::on_repair(NodeId from, const RepairRequest& question) {
   const Index first = question.first;
   Index last = std::min(question.last, log.persisted());
-  for (const Hole& hole : log.holes()) {
+  for (const LogHole& hole : log.holes()) {
     if (hole.last >= first) {
       last = std::min(last, hole.first.previous());
     }
@@ -356,7 +356,7 @@ void Node::Core::on_repair(NodeId from, const RepairRequest& question) {
     return answer_repair(from, std::move(entries));
   }
   const bool busy = std::any_of(serving.begin(), serving.end(),
-                                [&](const Serving& one) { return one.peer == from; });
+                                [&](const PendingRepair& one) { return one.peer == from; });
   if (busy || serving.size() >= 2 * limits::kReplicasMax) {
     return;
   }
@@ -380,8 +380,8 @@ void Node::Core::on_repair_answer(const RepairAnswer& answer) {
   }
 }
 
-void Node::Core::on_hole(const Hole& hole) {
-  const auto holds = [&](const Hole& known) {
+void Node::Core::on_hole(const LogHole& hole) {
+  const auto holds = [&](const LogHole& known) {
     return known.first <= hole.first && hole.last <= known.last;
   };
   if (std::any_of(log.holes().begin(), log.holes().end(), holds)) {

@@ -43,7 +43,7 @@ void Node::Core::become_leader() {
 void Node::Core::tick_leader() {
   Leader& leader = lead();
   if (!leader.transfer.target.none() && now >= leader.transfer.expires) {
-    leader.transfer = Transfer();
+    leader.transfer = LeaderTransfer();
     leave_joint_when_committed();
   }
   if (leader.quiet) {
@@ -114,7 +114,7 @@ bool Node::Core::appends_make_round() const {
     return false;
   }
   return std::all_of(leader.peers.begin(), leader.peers.end(), [&](const Progress& peer) {
-    return peer.flow == Flow::kReplicate && peer.next <= log.last() &&
+    return peer.flow == ProgressState::kReplicate && peer.next <= log.last() &&
            peer.next >= log.cached_from() && peer.may_append(options) && !peer.doubted &&
            now - peer.heard < options.heartbeat_interval;
   });
@@ -141,7 +141,7 @@ void Node::Core::heartbeat(Progress& peer, uint64_t round, bool quiet) {
   // leader's log. commit_term lets the follower detect that (see doubt_leader()). Such a follower
   // stops responding, so the leader sees it as lagging or is probing it. Other followers do not
   // need commit_term.
-  if (peer.match < commit || peer.flow != Flow::kReplicate) {
+  if (peer.match < commit || peer.flow != ProgressState::kReplicate) {
     beat.commit_term = log.term_at(commit);
   }
   beat.round = round;
@@ -230,12 +230,12 @@ void Node::Core::on_heartbeat_answer(Progress& peer, const HeartbeatAnswer& answ
   if (answer.durable < peer.match) {
     peer.lose_after(answer.durable);  // lost entries must not count towards a commit
     leader.busy_at = now;
-  } else if (answer.matched < peer.match && peer.flow == Flow::kReplicate) {
+  } else if (answer.matched < peer.match && peer.flow == ProgressState::kReplicate) {
     peer.become_probe();  // the follower restarted and forgot how far its log matches
     leader.busy_at = now;
-  } else if (peer.flow == Flow::kProbe) {
+  } else if (peer.flow == ProgressState::kProbe) {
     repeat_probe(peer);
-  } else if (peer.flow == Flow::kSnapshot) {
+  } else if (peer.flow == ProgressState::kSnapshot) {
     repeat_chunk(peer);
   } else if (peer.match == peer.heartbeat_match && peer.match < peer.next.previous()) {
     // The follower has made no progress since the last heartbeat, so an append may be lost. Send an
@@ -273,8 +273,9 @@ bool Node::Core::may_go_quiet() const {
   return now - quorum_heard() < recently &&
          std::all_of(leader.peers.begin(), leader.peers.end(), [&](const Progress& peer) {
            return std::find(cut.begin(), cut.end(), peer.node) != cut.end() ||
-                  (peer.match == last && peer.applied == last && peer.flow == Flow::kReplicate &&
-                   !peer.doubted && now - peer.heard < recently);
+                  (peer.match == last && peer.applied == last &&
+                   peer.flow == ProgressState::kReplicate && !peer.doubted &&
+                   now - peer.heard < recently);
          });
 }
 
@@ -336,7 +337,8 @@ void Node::Core::forget_read(uint64_t context) {
   if (auto* leader = std::get_if<Leader>(&role)) {
     leader->reads.forget(context);
   } else if (auto* follower = std::get_if<Follower>(&role)) {
-    std::erase_if(follower->reads, [&](const AskedRead& read) { return read.context == context; });
+    std::erase_if(follower->reads,
+                  [&](const ForwardedRead& read) { return read.context == context; });
   }
 }
 
@@ -510,7 +512,7 @@ void Node::Core::append_own(EntryKind kind, Stamp at, Buffer payload) {
 
 // True if something may be left to send to the follower.
 bool Node::Core::wants_pump(const Progress& peer) const {
-  return peer.flow != Flow::kReplicate || peer.next <= log.last();
+  return peer.flow != ProgressState::kReplicate || peer.next <= log.last();
 }
 
 // A follower that lacks this entry can only catch up from a snapshot.
@@ -532,7 +534,7 @@ void Node::Core::pump(Progress& peer) {
       break;
     }
     if (peer.next > log.last()) {
-      if (peer.flow == Flow::kProbe) {
+      if (peer.flow == ProgressState::kProbe) {
         send_append(peer, {});
       }
       return;
@@ -545,7 +547,7 @@ void Node::Core::pump(Progress& peer) {
     }
     send_append(peer, log.copy(peer.next, options.append_bytes_max));
   }
-  if (peer.flow == Flow::kSnapshot) {
+  if (peer.flow == ProgressState::kSnapshot) {
     pump_snapshot(peer);
   }
 }
@@ -564,7 +566,7 @@ void Node::Core::repeat_probe(Progress& peer) {
 void Node::Core::send_append(Progress& peer, Entries entries) {
   const Index previous = peer.next.previous();
   peer.commit_sent = commit;
-  if (!entries.empty() || peer.flow == Flow::kProbe) {
+  if (!entries.empty() || peer.flow == ProgressState::kProbe) {
     size_t bytes = 0;
     for (const Entry& entry : entries) {
       bytes += cost_of(entry);
@@ -606,7 +608,7 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
     return;
   }
   const bool has_advanced = peer.acknowledge(index);
-  if (peer.flow == Flow::kSnapshot && peer.match >= last_unsendable()) {
+  if (peer.flow == ProgressState::kSnapshot && peer.match >= last_unsendable()) {
     peer.become_probe();  // the follower has caught up without the snapshot
   }
   pump_due = pump_due || wants_pump(peer);
@@ -624,7 +626,7 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
 // take_ready(). Otherwise it changes nothing and returns false. random_test.cc runs its scenarios
 // with and without this fast path.
 
-bool Node::Core::propose_single(SingleAppend& append, Receivers& followers, Duties& duties) {
+bool Node::Core::propose_single(SingleAppend& append, Receivers& followers, ReadyState& duties) {
   auto* const leader = std::get_if<Leader>(&role);
   if (leader == nullptr || leader->quiet || leader->reads.wants_round() || !at_ease() ||
       !may_propose(append.payload.size()).ok()) {
@@ -632,7 +634,8 @@ bool Node::Core::propose_single(SingleAppend& append, Receivers& followers, Duti
   }
   const Index last = log.last();
   for (const Progress& peer : leader->peers) {
-    if (peer.flow != Flow::kReplicate || peer.next != last.next() || !peer.may_append(options)) {
+    if (peer.flow != ProgressState::kReplicate || peer.next != last.next() ||
+        !peer.may_append(options)) {
       return false;
     }
   }
@@ -656,7 +659,7 @@ bool Node::Core::propose_single(SingleAppend& append, Receivers& followers, Duti
   return true;
 }
 
-bool Node::Core::accept_single(const SingleAppend& append, NodeId from, Duties& duties) {
+bool Node::Core::accept_single(const SingleAppend& append, NodeId from, ReadyState& duties) {
   auto* const follower = std::get_if<Follower>(&role);
   if (follower == nullptr || follower->leader != from || append.term != term || !at_ease() ||
       suspect || log.has_holes() || append.previous != log.last() ||
@@ -686,7 +689,7 @@ bool Node::Core::acknowledged(const Acknowledgement& answer, NodeId from) {
 
 void Node::Core::on_log_read(NodeId node, Index first, Entries entries) {
   entries.cut(limits::kAppendEntriesMax);  // the disk read is limited in bytes, not in entries
-  const auto asked = std::find_if(serving.begin(), serving.end(), [&](const Serving& one) {
+  const auto asked = std::find_if(serving.begin(), serving.end(), [&](const PendingRepair& one) {
     return one.peer == node && one.first == first;
   });
   if (asked != serving.end()) {
@@ -733,7 +736,7 @@ void Node::Core::on_link(NodeId node, bool up) {
   if (peer == nullptr) {
     return;
   }
-  if (peer->flow != Flow::kSnapshot) {
+  if (peer->flow != ProgressState::kSnapshot) {
     peer->become_probe();
   }
   peer->waiting = !up;

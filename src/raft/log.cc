@@ -18,7 +18,7 @@ constexpr size_t kEntryOverheadBytes = 64;
 // durable only when the new write completes.
 constexpr size_t kPointsMax = 1024;
 
-bool overlaps(const Hole& hole, Index first, Index last) {
+bool overlaps(const LogHole& hole, Index first, Index last) {
   return hole.first <= last && hole.last >= first;
 }
 
@@ -26,7 +26,7 @@ bool overlaps(const Hole& hole, Index first, Index last) {
 
 size_t cost_of(const Entry& entry) { return entry.payload.size() + kEntryOverheadBytes; }
 
-Restored mended(Restored restored) {
+RestoredState mended(RestoredState restored) {
   const Index base = restored.snapshot.index;
   restored.last = std::max(restored.last, base);
   std::vector<TermRun>& runs = restored.terms;
@@ -52,13 +52,13 @@ Restored mended(Restored restored) {
   return restored;
 }
 
-Log::Log(const Restored& restored)
+Log::Log(const RestoredState& restored)
     : base_(restored.snapshot.index), last_(restored.last), taken_(last_), persisted_(last_) {
   runs_.push_back({base_, restored.snapshot.term});
   for (const TermRun& run : restored.terms) {
     note_term(std::max(run.first, base_.next()), run.term);
   }
-  for (const Hole& hole : restored.holes) {
+  for (const LogHole& hole : restored.holes) {
     lose(hole);
   }
 }
@@ -157,7 +157,7 @@ void Log::truncate(Index keep) {
   // entries by then.
   taken_ = std::min(taken_, keep);
   persisted_ = std::min(persisted_, keep);
-  for (Point& point : points_) {
+  for (PersistMark& point : points_) {
     point.last = std::min(point.last, keep);
   }
   cut_holes_after(keep);
@@ -189,7 +189,7 @@ void Log::reset(Index base, Term term) {
   base_ = last_ = taken_ = persisted_ = base;
   runs_.clear();
   runs_.push_back({base, term});
-  for (Point& point : points_) {
+  for (PersistMark& point : points_) {
     point.last = base;
   }
   holes_.clear();
@@ -270,7 +270,7 @@ void Log::take_fills(uint64_t number, Entries& entries) {
   const auto end = fills_.begin() + static_cast<std::ptrdiff_t>(count);
   entries.assign(fills_.begin(), end);
   fills_.erase(fills_.begin(), end);
-  for (Filling& filling : filling_) {
+  for (HoleRepair& filling : filling_) {
     if (filling.index >= entries.front().index && filling.index <= entries.back().index) {
       filling.number = number;
     }
@@ -284,7 +284,7 @@ void Log::on_persisted(uint64_t number) {
     ++done;
   }
   points_.drop_front(done);
-  std::erase_if(filling_, [&](const Filling& filling) {
+  std::erase_if(filling_, [&](const HoleRepair& filling) {
     return filling.number != 0 && filling.number <= number;
   });
 }
@@ -296,7 +296,7 @@ Index Log::durable() const { return std::min(persisted_, whole()); }
 // to be written. In contrast, whole() counts the entry only when it is durable.
 Index Log::readable_after(Index applied) const {
   Index end = last_;
-  for (const Hole& hole : holes_) {
+  for (const LogHole& hole : holes_) {
     if (hole.last > applied) {
       end = std::min(end, std::max(applied, hole.first.previous()));
     }
@@ -311,10 +311,10 @@ Index Log::readable_after(Index applied) const {
 
 Index Log::whole() const {
   Index end = last_;
-  for (const Hole& hole : holes_) {
+  for (const LogHole& hole : holes_) {
     end = std::min(end, hole.first.previous());
   }
-  for (const Filling& filling : filling_) {
+  for (const HoleRepair& filling : filling_) {
     end = std::min(end, filling.index.previous());
   }
   return end;
@@ -323,10 +323,10 @@ Index Log::whole() const {
 bool Log::end_lost() const {
   return (!holes_.empty() && holes_.back().last == last_) ||
          std::any_of(filling_.begin(), filling_.end(),
-                     [&](const Filling& filling) { return filling.index == last_; });
+                     [&](const HoleRepair& filling) { return filling.index == last_; });
 }
 
-void Log::lose(Hole hole) {
+void Log::lose(LogHole hole) {
   // Only entries that exist solely on disk can be lost: those through base_ are covered by the
   // snapshot, and those after persisted_ are still in memory.
   hole.first = std::max(hole.first, base_.next());
@@ -335,7 +335,7 @@ void Log::lose(Hole hole) {
     return;
   }
   // Keep the holes (ranges of lost entries) disjoint: merge with all that overlap or are adjacent.
-  std::erase_if(holes_, [&](const Hole& other) {
+  std::erase_if(holes_, [&](const LogHole& other) {
     if (!overlaps(other, hole.first.previous(), hole.last.next())) {
       return false;
     }
@@ -344,12 +344,12 @@ void Log::lose(Hole hole) {
     return true;
   });
   const auto at = std::find_if(holes_.begin(), holes_.end(),
-                               [&](const Hole& other) { return other.first > hole.last; });
+                               [&](const LogHole& other) { return other.first > hole.last; });
   holes_.insert(at, hole);
 }
 
 bool Log::fill(const Entry& entry) {
-  const auto at = std::find_if(holes_.begin(), holes_.end(), [&](const Hole& hole) {
+  const auto at = std::find_if(holes_.begin(), holes_.end(), [&](const LogHole& hole) {
     return overlaps(hole, entry.index, entry.index);
   });
   // Entries with the same index and term are the same entry (Log Matching, section 5.3 of the Raft
@@ -358,15 +358,16 @@ bool Log::fill(const Entry& entry) {
     return false;
   }
   // Remove the entry from its range of lost entries (hole), which may split the range in two.
-  const Hole hole = *at;
+  const LogHole hole = *at;
   const auto next = holes_.erase(at);
   if (hole.last > entry.index) {
-    holes_.insert(next, Hole{entry.index.next(), hole.last});
+    holes_.insert(next, LogHole{entry.index.next(), hole.last});
   }
   if (hole.first < entry.index) {
-    const auto before = std::find_if(holes_.begin(), holes_.end(),
-                                     [&](const Hole& other) { return other.first > hole.first; });
-    holes_.insert(before, Hole{hole.first, entry.index.previous()});
+    const auto before = std::find_if(holes_.begin(), holes_.end(), [&](const LogHole& other) {
+      return other.first > hole.first;
+    });
+    holes_.insert(before, LogHole{hole.first, entry.index.previous()});
   }
   const auto place =
       std::upper_bound(fills_.begin(), fills_.end(), entry,
@@ -377,20 +378,20 @@ bool Log::fill(const Entry& entry) {
 }
 
 void Log::cut_holes_after(Index keep) {
-  std::erase_if(holes_, [&](const Hole& hole) { return hole.first > keep; });
-  for (Hole& hole : holes_) {
+  std::erase_if(holes_, [&](const LogHole& hole) { return hole.first > keep; });
+  for (LogHole& hole : holes_) {
     hole.last = std::min(hole.last, keep);
   }
-  std::erase_if(filling_, [&](const Filling& filling) { return filling.index > keep; });
+  std::erase_if(filling_, [&](const HoleRepair& filling) { return filling.index > keep; });
   std::erase_if(fills_, [&](const Entry& entry) { return entry.index > keep; });
 }
 
 void Log::cut_holes_through(Index base) {
-  std::erase_if(holes_, [&](const Hole& hole) { return hole.last <= base; });
-  for (Hole& hole : holes_) {
+  std::erase_if(holes_, [&](const LogHole& hole) { return hole.last <= base; });
+  for (LogHole& hole : holes_) {
     hole.first = std::max(hole.first, base.next());
   }
-  std::erase_if(filling_, [&](const Filling& filling) { return filling.index <= base; });
+  std::erase_if(filling_, [&](const HoleRepair& filling) { return filling.index <= base; });
   std::erase_if(fills_, [&](const Entry& entry) { return entry.index <= base; });
 }
 

@@ -37,12 +37,12 @@ namespace quorate::raft {
 //   Terms never decrease along a log, so such entries come from a log that the snapshot replaced.
 // - If there is a gap between the snapshot and the log, or the log ends before the saved commit
 //   index, entries were lost. `tail_suspect` is then set, which keeps the replica from voting.
-[[nodiscard]] Restored mended(Restored restored);
+[[nodiscard]] RestoredState mended(RestoredState restored);
 
 class Log {
  public:
   // REQUIRES: mended() has made the recovered state `restored` consistent.
-  explicit Log(const Restored& restored);
+  explicit Log(const RestoredState& restored);
 
   [[nodiscard]] Index base() const { return base_; }
   [[nodiscard]] Term base_term() const { return runs_.front().term; }
@@ -92,7 +92,7 @@ class Log {
   // True if the log has a hole: entries that became unreadable on disk. A hole counts as repaired
   // once the entries have been fetched from a peer and are durable again.
   [[nodiscard]] bool has_holes() const { return !holes_.empty() || !filling_.empty(); }
-  [[nodiscard]] const std::vector<Hole>& holes() const { return holes_; }
+  [[nodiscard]] const std::vector<LogHole>& holes() const { return holes_; }
   // Returns how far the log can be read, starting after `applied`, before it reaches an entry that
   // was lost on disk (a hole).
   [[nodiscard]] Index readable_after(Index applied) const;
@@ -100,7 +100,7 @@ class Log {
   [[nodiscard]] bool end_lost() const;
   // Returns the index just before the first unrepaired hole, or last() if the log has no holes.
   [[nodiscard]] Index whole() const;
-  void lose(Hole hole);
+  void lose(LogHole hole);
   // Repairs one entry of a hole with `entry`, a copy from a peer. Returns false if no hole contains
   // an entry with that index and term.
   bool fill(const Entry& entry);
@@ -108,11 +108,11 @@ class Log {
   void check_invariants() const;
 
  private:
-  struct Point {
+  struct PersistMark {
     uint64_t number;
     Index last;
   };
-  struct Filling {
+  struct HoleRepair {
     Index index;
     uint64_t number;  // the number of the Ready that writes the repaired entry; zero if none yet
   };
@@ -131,16 +131,16 @@ class Log {
   Index persisted_;
   size_t head_ = 0;  // first live element of entries_, which is used as a queue
   size_t cached_bytes_ = 0;
-  // One Point for each disk write in progress (see hand_over()). When write `number` completes, the
-  // log is durable through index `last`. There are usually few points, so they are stored inline.
-  // That saves a cache miss per group when a node loops over many groups.
-  Few<Point, 2> points_;
+  // One PersistMark for each disk write in progress (see hand_over()). When write `number`
+  // completes, the log is durable through index `last`. There are usually few points, so they are
+  // stored inline. That saves a cache miss per group when a node loops over many groups.
+  SmallVector<PersistMark, 2> points_;
   // The terms of all entries from base_ on, run-length encoded.
-  Few<TermRun, 2> runs_;
-  std::vector<Hole> holes_;
-  std::vector<Filling> filling_;
+  SmallVector<TermRun, 2> runs_;
+  std::vector<LogHole> holes_;
+  std::vector<HoleRepair> filling_;
   std::vector<Entry> fills_;  // repaired entries that wait to be written to disk; sorted
-  Few<Entry, 2> entries_;
+  SmallVector<Entry, 2> entries_;
 };
 
 }  // namespace quorate::raft

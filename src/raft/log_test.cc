@@ -14,7 +14,7 @@ Entry entry(uint64_t index, uint64_t term, std::string_view payload = "x") {
   return {Index(index), Term(term), EntryKind::kCommand, Stamp(), Buffer::copy(payload)};
 }
 
-Log empty() { return Log(Restored()); }
+Log empty() { return Log(RestoredState()); }
 
 // Returns a log with one entry for each given term, starting at index 1.
 Log with_terms(const std::vector<uint64_t>& terms) {
@@ -186,11 +186,11 @@ TEST(log, adjacent_holes_are_merged) {
   EXPECT_EQ(log.holes().size(), 2u);
   log.lose({Index(4), Index(5)});
   ASSERT_EQ(log.holes().size(), 1u);
-  EXPECT_EQ(log.holes().front(), (Hole{Index(2), Index(6)}));
+  EXPECT_EQ(log.holes().front(), (LogHole{Index(2), Index(6)}));
   log.truncate(Index(4));
-  EXPECT_EQ(log.holes().front(), (Hole{Index(2), Index(4)}));
+  EXPECT_EQ(log.holes().front(), (LogHole{Index(2), Index(4)}));
   log.compact(Index(2));
-  EXPECT_EQ(log.holes().front(), (Hole{Index(3), Index(4)}));
+  EXPECT_EQ(log.holes().front(), (LogHole{Index(3), Index(4)}));
   log.compact(Index(4));
   EXPECT_FALSE(log.has_holes());
   log.check_invariants();
@@ -242,13 +242,13 @@ TEST(recovery, the_recovered_state_is_made_consistent) {
       {"runs beyond the end", 0, 0, 1, 2, {run(1, 1), run(3, 2)}, 2, 1, false},
   };
   for (const MendedRow& row : rows) {
-    Restored restored;
+    RestoredState restored;
     restored.snapshot.index = Index(row.snapshot);
     restored.snapshot.term = Term(row.snapshot_term);
     restored.hard_state.commit = Index(row.commit);
     restored.last = Index(row.last);
     restored.terms = row.terms;
-    const Restored after = mended(restored);
+    const RestoredState after = mended(restored);
     const Log log(after);
     log.check_invariants();
     EXPECT_EQ(log.last().value(), row.last_after) << row.what;

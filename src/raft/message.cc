@@ -149,27 +149,27 @@ Entries decode_entries(Reader& in, const Buffer& frame) {
 // stored only in the mask takes no bytes, so it may be visited out of order.
 
 template <class T, class Kind>
-concept Is = std::same_as<std::remove_const_t<T>, Kind>;
+concept SameMessage = std::same_as<std::remove_const_t<T>, Kind>;
 
-void fields(auto& io, Is<PreVoteRequest> auto& question) {
+void fields(auto& io, SameMessage<PreVoteRequest> auto& question) {
   io(kIndex, question.last);
   io(kLogTerm, question.last_term);
 }
-void fields(auto& io, Is<PreVoteAnswer> auto& answer) { io(kReject, answer.refused); }
-void fields(auto& io, Is<VoteRequest> auto& question) {
+void fields(auto& io, SameMessage<PreVoteAnswer> auto& answer) { io(kReject, answer.refused); }
+void fields(auto& io, SameMessage<VoteRequest> auto& question) {
   io(kIndex, question.last);
   io(kLogTerm, question.last_term);
   io(kFlag, question.forced);
 }
-void fields(auto& io, Is<VoteAnswer> auto& answer) { io(kReject, answer.refused); }
-void fields(auto& io, Is<Append> auto& append) {
+void fields(auto& io, SameMessage<VoteAnswer> auto& answer) { io(kReject, answer.refused); }
+void fields(auto& io, SameMessage<Append> auto& append) {
   io(kIndex, append.previous);
   io(kLogTerm, append.previous_term);
   io(kCommit, append.commit);
   io(kContext, append.round);
   io(kEntries, append.entries);
 }
-void fields(auto& io, Is<AppendAnswer> auto& answer) {
+void fields(auto& io, SameMessage<AppendAnswer> auto& answer) {
   io(kReject, answer.refused);
   io(kIndex, answer.refused ? answer.previous : answer.matched);
   io(kHintIndex, answer.hint);
@@ -177,7 +177,7 @@ void fields(auto& io, Is<AppendAnswer> auto& answer) {
   io(kContext, answer.round);
   io(kFlag, answer.suspect);
 }
-void fields(auto& io, Is<Heartbeat> auto& beat) {
+void fields(auto& io, SameMessage<Heartbeat> auto& beat) {
   io(kIndex, beat.settled_round);
   io(kLogTerm, beat.commit_term);
   io(kCommit, beat.commit);
@@ -185,7 +185,7 @@ void fields(auto& io, Is<Heartbeat> auto& beat) {
   io(kOffset, beat.greatest_priority);
   io(kFlag, beat.quiet);
 }
-void fields(auto& io, Is<HeartbeatAnswer> auto& answer) {
+void fields(auto& io, SameMessage<HeartbeatAnswer> auto& answer) {
   io(kIndex, answer.durable);
   io(kCommit, answer.applied);
   io(kHintIndex, answer.matched);
@@ -194,18 +194,18 @@ void fields(auto& io, Is<HeartbeatAnswer> auto& answer) {
   io(kReject, answer.suspect);
   io(kFlag, answer.doubted);
 }
-void fields(auto& io, Is<ReadIndexRequest> auto& question) {
+void fields(auto& io, SameMessage<ReadIndexRequest> auto& question) {
   io(kContext, question.number);
   io(kFlag, question.quorum);
 }
-void fields(auto& io, Is<ReadIndexAnswer> auto& answer) {
+void fields(auto& io, SameMessage<ReadIndexAnswer> auto& answer) {
   io(kIndex, answer.index);
   io(kCommit, answer.commit);
   io(kContext, answer.number);
   io(kReject, answer.refused);
 }
-void fields(auto&, Is<TimeoutNow> auto&) {}
-void fields(auto& io, Is<Snapshot> auto& snapshot) {
+void fields(auto&, SameMessage<TimeoutNow> auto&) {}
+void fields(auto& io, SameMessage<Snapshot> auto& snapshot) {
   auto& piece = *snapshot.piece;
   io(kContext, piece.checksum);
   io(kOffset, piece.offset);
@@ -213,18 +213,18 @@ void fields(auto& io, Is<Snapshot> auto& snapshot) {
   io(kSnapshotMeta, piece.snapshot);
   io(kData, piece.data);
 }
-void fields(auto& io, Is<SnapshotAnswer> auto& answer) {
+void fields(auto& io, SameMessage<SnapshotAnswer> auto& answer) {
   io(kIndex, answer.index);
   io(kContext, answer.suspect);
   io(kOffset, answer.offset);
   io(kReject, answer.failed);
   io(kFlag, answer.installed);
 }
-void fields(auto& io, Is<RepairRequest> auto& question) {
+void fields(auto& io, SameMessage<RepairRequest> auto& question) {
   io(kIndex, question.first);
   io(kHintIndex, question.last);
 }
-void fields(auto& io, Is<RepairAnswer> auto& answer) { io(kEntries, answer.entries); }
+void fields(auto& io, SameMessage<RepairAnswer> auto& answer) { io(kEntries, answer.entries); }
 
 // Builds the field mask of a message, in which each nonzero field has its bit set.
 class FieldMask {
@@ -272,7 +272,7 @@ class FieldWriter {
   void write(std::unsigned_integral auto number) { out_.varint(number); }
   void write(int number) { out_.varint(fold_sign(static_cast<uint64_t>(int64_t{number}))); }
   template <class Tag>
-  void write(Strong<Tag> position) {
+  void write(StrongInteger<Tag> position) {
     out_.id(position);
   }
   void write(const Entries& entries) { encode_entries(entries, out_, bytes_); }
@@ -336,8 +336,8 @@ class FieldReader {
   }
   void read(int& number) { number = static_cast<int>(unfold_sign(in_.varint())); }
   template <class Tag>
-  void read(Strong<Tag>& position) {
-    position = read_position<Strong<Tag>>(in_);
+  void read(StrongInteger<Tag>& position) {
+    position = read_position<StrongInteger<Tag>>(in_);
   }
   void read(Entries& entries) { entries = decode_entries(in_, frame_); }
   void read(SnapshotMeta& meta) {

@@ -324,7 +324,7 @@ struct Counted {
   static inline int living = 0;
 };
 
-std::vector<int> values_of(const Few<Counted, 2>& few) {
+std::vector<int> values_of(const SmallVector<Counted, 2>& few) {
   std::vector<int> values;
   for (const Counted& each : few) {
     values.push_back(each.value);
@@ -334,7 +334,7 @@ std::vector<int> values_of(const Few<Counted, 2>& few) {
 
 TEST(small_vector, stores_elements_inline_and_on_the_heap) {
   {
-    Few<Counted, 2> few;
+    SmallVector<Counted, 2> few;
     EXPECT_TRUE(few.empty());
     for (int i = 0; i < 9; ++i) {
       few.emplace_back(i);
@@ -356,7 +356,7 @@ TEST(small_vector, stores_elements_inline_and_on_the_heap) {
 
 TEST(small_vector, removes_elements_at_both_ends_and_shrinks_back_to_inline_storage) {
   {
-    Few<Counted, 2> few;
+    SmallVector<Counted, 2> few;
     for (int i = 0; i < 7; ++i) {
       few.emplace_back(i);
     }
@@ -380,17 +380,17 @@ TEST(small_vector, removes_elements_at_both_ends_and_shrinks_back_to_inline_stor
 TEST(small_vector, is_copied_and_moved_whole_whatever_its_size) {
   for (int count = 0; count < 6; ++count) {
     for (int before = 0; before < 6; ++before) {
-      Few<Counted, 2> source;
+      SmallVector<Counted, 2> source;
       std::vector<int> expected;
       for (int i = 0; i < count; ++i) {
         source.emplace_back(i);
         expected.push_back(i);
       }
-      Few<Counted, 2> target;
+      SmallVector<Counted, 2> target;
       for (int i = 0; i < before; ++i) {
         target.emplace_back(100 + i);
       }
-      const Few<Counted, 2> copied = source;
+      const SmallVector<Counted, 2> copied = source;
       EXPECT_EQ(values_of(copied), expected);
       EXPECT_TRUE(copied == source);
       target = copied;
@@ -401,7 +401,7 @@ TEST(small_vector, is_copied_and_moved_whole_whatever_its_size) {
       EXPECT_EQ(values_of(target), expected);
       EXPECT_TRUE(source.empty());  // and can be reused
       source.emplace_back(5);
-      const Few<Counted, 2> moved = std::move(target);
+      const SmallVector<Counted, 2> moved = std::move(target);
       EXPECT_EQ(values_of(moved), expected);
       EXPECT_EQ(values_of(source), (std::vector<int>{5}));
     }

@@ -13,7 +13,7 @@ std::string field(const char* name, uint64_t value) {
   return value == 0 ? "" : std::string(" ") + name + " " + std::to_string(value);
 }
 template <class Tag>
-std::string field(const char* name, Strong<Tag> value) {
+std::string field(const char* name, StrongInteger<Tag> value) {
   return field(name, value.value());
 }
 std::string mark(const char* name, bool value) { return value ? std::string(" ") + name : ""; }

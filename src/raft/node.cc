@@ -25,7 +25,7 @@ constexpr uint8_t kChunkDoublingsMax = 4;
 
 std::string number(uint64_t value) { return std::to_string(value); }
 template <class Tag, class Rep>
-std::string number(Strong<Tag, Rep> value) {
+std::string number(StrongInteger<Tag, Rep> value) {
   return std::to_string(value.value());
 }
 
@@ -56,15 +56,15 @@ std::string render(const Config& config) {
 std::string render(const Progress& peer) {
   std::string out = "\n  " + number(peer.node) + ": ";
   switch (peer.flow) {
-    case Flow::kProbe: out += "probe"; break;
-    case Flow::kReplicate: out += "replicate"; break;
-    case Flow::kSnapshot: out += "snapshot"; break;
+    case ProgressState::kProbe: out += "probe"; break;
+    case ProgressState::kReplicate: out += "replicate"; break;
+    case ProgressState::kSnapshot: out += "snapshot"; break;
   }
   out += " match " + number(peer.match) + " next " + number(peer.next);
   if (peer.inflight.messages() > 0) {
     out += " inflight " + number(uint64_t{peer.inflight.messages()});
   }
-  if (peer.flow == Flow::kSnapshot) {
+  if (peer.flow == ProgressState::kSnapshot) {
     out += " offset " + number(peer.snapshot_offset);
   }
   if (peer.waiting) {
@@ -76,7 +76,7 @@ std::string render(const Progress& peer) {
   return out;
 }
 
-std::string render(const Hole& hole) {
+std::string render(const LogHole& hole) {
   return " hole " + number(hole.first) + ".." + number(hole.last);
 }
 
@@ -95,7 +95,7 @@ const char* name_of(const std::variant<Follower, Candidate, Leader>& role) {
 
 // ---- terms and dispatch ------------------------------------------------------------------------
 
-Node::Core::Core(const Options& options_in, Restored restored, Instant start)
+Node::Core::Core(const Options& options_in, RestoredState restored, Instant start)
     : term(restored.hard_state.term),
       commit(restored.hard_state.commit),
       applied(restored.snapshot.index),
@@ -141,7 +141,7 @@ Node::Core::Core(const Options& options_in, Restored restored, Instant start)
 // links need longer timeouts: a lost packet stalls a connection for two round trips, and an
 // election takes two round trips as well. The random part of the timeout also grows, so that split
 // votes stay rare.
-void Node::Core::set_timing(const Timing& told) {
+void Node::Core::set_timing(const PeerTiming& told) {
   constexpr Duration kWindowLasts = Duration::millis(20);
   timing = told;
   const Duration trips = told.round_trip * 3;
@@ -286,7 +286,7 @@ void Node::Core::leave_role() {
   if (auto* leader = std::get_if<Leader>(&role)) {
     answer_reads(leader->reads.take_all(), false);
   } else if (auto* follower = std::get_if<Follower>(&role)) {
-    for (const AskedRead& read : follower->reads) {
+    for (const ForwardedRead& read : follower->reads) {
       out().reads.push_back({read.context, Index(), false});
     }
     follower->reads.clear();
@@ -318,7 +318,7 @@ Instant Node::Core::deadline() const {
     return next;
   }
   if (const auto* follower = std::get_if<Follower>(&role)) {
-    for (const AskedRead& read : follower->reads) {
+    for (const ForwardedRead& read : follower->reads) {
       next = std::min(next, read.expires);
     }
   }
@@ -429,7 +429,7 @@ bool Node::Core::is_quiet() const {
 
 // ---- the public interface ----------------------------------------------------------------------
 
-Node::Node(const Options& options, Restored restored, Instant now)
+Node::Node(const Options& options, RestoredState restored, Instant now)
     : core_(std::make_unique<Core>(options, mended(std::move(restored)), now)) {}
 
 Node::~Node() = default;
@@ -492,7 +492,7 @@ void Node::wake(Instant now) {
   core_->wake();
 }
 
-void Node::set_timing(const Timing& timing) {
+void Node::set_timing(const PeerTiming& timing) {
   ++core_->changes;
   core_->set_timing(timing);
 }
@@ -511,12 +511,13 @@ void Node::take_ready(Ready& ready) {
 }
 Instant Node::deadline() const { return core_->deadline(); }
 
-bool Node::propose_single(SingleAppend& append, Receivers& followers, Duties& duties, Instant now) {
+bool Node::propose_single(SingleAppend& append, Receivers& followers, ReadyState& duties,
+                          Instant now) {
   core_->note_now(now);
   return core_->propose_single(append, followers, duties);
 }
 
-bool Node::accept_single(const SingleAppend& append, NodeId from, Duties& duties, Instant now) {
+bool Node::accept_single(const SingleAppend& append, NodeId from, ReadyState& duties, Instant now) {
   core_->note_now(now);
   return core_->accept_single(append, from, duties);
 }
@@ -578,7 +579,7 @@ void Node::on_link(NodeId peer, bool up, Instant now) {
   core_->on_link(peer, up);
 }
 
-void Node::on_hole(const Hole& hole, Instant now) {
+void Node::on_hole(const LogHole& hole, Instant now) {
   core_->note_now(now);
   core_->on_hole(hole);
 }
@@ -661,7 +662,7 @@ std::vector<PeerView> Node::peers() const {
                      .match = peer.match,
                      .next = peer.next,
                      .active = leader->quiet || core_->now - peer.heard < core_->timeout_max,
-                     .snapshotting = peer.flow == Flow::kSnapshot,
+                     .snapshotting = peer.flow == ProgressState::kSnapshot,
                      .learner = contains(config().learners, peer.node),
                      .doubted = peer.doubted,
                      .applied = peer.applied});
@@ -757,7 +758,7 @@ void Node::Core::take_ready(Ready& ready) {
 
 // Tells the caller how far it may apply the log, and what to pass to on_persisted(). Used both by
 // take_ready() and by take_newest().
-void Node::Core::take_duties(Duties& duties) {
+void Node::Core::take_duties(ReadyState& duties) {
   commit_told = std::max(commit_told, appliable());
   duties.commit = commit_told;
   duties.persist_through = {ready_number, log.taken(), term};
@@ -767,7 +768,7 @@ void Node::Core::take_duties(Duties& duties) {
 // Replaces take_ready() on the fast path, which appends a single entry without building a Ready. It
 // copies no entries, because only the newest entry remains to be written, and the caller already
 // has that entry.
-void Node::Core::take_newest(Duties& duties) {
+void Node::Core::take_newest(ReadyState& duties) {
   ++ready_number;
   log.take_newest(ready_number);
   save_state(duties);
@@ -839,7 +840,7 @@ void Node::Core::take_durable(Ready& ready) {
 
 // The commit index is capped at the last durable entry before it is saved. So if recovery finds a
 // commit index beyond the end of the log, it knows that entries were lost.
-void Node::Core::save_state(Duties& duties) {
+void Node::Core::save_state(ReadyState& duties) {
   if (state_dirty || commit != commit_saved) {
     duties.hard_state = HardState{term, vote, std::min(commit, log.persisted())};
     commit_saved = duties.hard_state->commit;
@@ -913,7 +914,7 @@ void Node::Core::config_changed() {
 // Rebuilds the list of peers from the configuration, and keeps the progress of remaining members.
 void Node::Core::sync_peers() {
   Leader& leader = lead();
-  Few<Progress, 2> peers;
+  SmallVector<Progress, 2> peers;
   for (const NodeId node : members(configs.newest())) {
     if (node == options.id) {
       continue;
@@ -934,7 +935,7 @@ void Node::Core::sync_peers() {
   }
   leader.check_at = now;  // the quorum has changed, so check it again
   if (!leader.transfer.target.none() && !is_voter(configs.newest(), leader.transfer.target)) {
-    leader.transfer = Transfer();
+    leader.transfer = LeaderTransfer();
   }
 }
 
@@ -992,7 +993,7 @@ Status Node::Core::transfer_leadership(NodeId target) {
 // Sends TimeoutNow once the target of the leadership transfer has the whole log. The target can
 // catch up because proposals are refused during a transfer.
 void Node::Core::push_transfer() {
-  Transfer& transfer = lead().transfer;
+  LeaderTransfer& transfer = lead().transfer;
   if (transfer.target.none() || transfer.sent) {
     return;
   }
@@ -1073,7 +1074,8 @@ void Node::Core::send_piece(Progress& peer, SnapshotPiece piece) {
 
 void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
   Progress* peer = std::holds_alternative<Leader>(role) ? find_peer(node) : nullptr;
-  if (peer == nullptr || peer->flow != Flow::kSnapshot || piece.offset != peer->snapshot_offset) {
+  if (peer == nullptr || peer->flow != ProgressState::kSnapshot ||
+      piece.offset != peer->snapshot_offset) {
     return;
   }
   if (piece.snapshot.index < last_unsendable()) {
@@ -1096,7 +1098,7 @@ void Node::Core::on_snapshot_read(NodeId node, SnapshotPiece piece) {
 // leader probes it again, and starts a new transfer if it still needs a snapshot.
 void Node::Core::on_snapshot_read_failed(NodeId node) {
   Progress* peer = std::holds_alternative<Leader>(role) ? find_peer(node) : nullptr;
-  if (peer != nullptr && peer->flow == Flow::kSnapshot) {
+  if (peer != nullptr && peer->flow == ProgressState::kSnapshot) {
     peer->become_probe();
     // The follower may have the withheld entry after all. Without its acknowledgements, this leader
     // might never commit an entry, and so never get a snapshot that is new enough.
@@ -1106,7 +1108,7 @@ void Node::Core::on_snapshot_read_failed(NodeId node) {
 }
 
 void Node::Core::on_snapshot_answer(Progress& peer, const SnapshotAnswer& answer) {
-  if (peer.flow != Flow::kSnapshot) {
+  if (peer.flow != ProgressState::kSnapshot) {
     return;
   }
   if (answer.failed) {
@@ -1163,7 +1165,7 @@ void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
     if (piece.offset != 0) {
       return answer_snapshot(meta, 0, false);
     }
-    receiving = std::make_unique<Receiving>();
+    receiving = std::make_unique<IncomingSnapshot>();
     receiving->snapshot = meta;
   }
   if (receiving->writing) {
@@ -1181,8 +1183,9 @@ void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
 // `last`. The state machine is stuck before such a hole. If the peers have compacted those entries,
 // only installing their snapshot gets it past the hole.
 bool Node::Core::hole_ahead(Index last) const {
-  return std::any_of(log.holes().begin(), log.holes().end(),
-                     [&](const Hole& hole) { return hole.first > applied && hole.first <= last; });
+  return std::any_of(log.holes().begin(), log.holes().end(), [&](const LogHole& hole) {
+    return hole.first > applied && hole.first <= last;
+  });
 }
 
 void Node::Core::answer_snapshot(const SnapshotMeta& meta, uint64_t offset, bool done) {
@@ -1273,7 +1276,7 @@ std::string Node::Core::describe_self() const {
   text += " log " + number(log.base()) + ".." + number(log.last()) + " term " +
           number(log.last_term()) + " durable " + number(log.durable()) + " commit " +
           number(commit) + " applied " + number(applied);
-  for (const Hole& hole : log.holes()) {
+  for (const LogHole& hole : log.holes()) {
     text += render(hole);
   }
   if (suspect) {
@@ -1316,7 +1319,7 @@ namespace {
 void check_peer(const Progress& peer, const Log& log) {
   ASSERT(peer.match < peer.next, "a follower's next index must be above its match index");
   ASSERT(peer.next <= log.last().next() && peer.match <= log.last());
-  ASSERT(peer.flow == Flow::kReplicate || peer.inflight.messages() == 0);
+  ASSERT(peer.flow == ProgressState::kReplicate || peer.inflight.messages() == 0);
 }
 
 }  // namespace

@@ -46,7 +46,7 @@ struct PeerView {
 
 class Node {
  public:
-  Node(const Options& options, Restored restored, Instant now);
+  Node(const Options& options, RestoredState restored, Instant now);
   ~Node();
   Node(const Node&) = delete;
   Node& operator=(const Node&) = delete;
@@ -74,7 +74,7 @@ class Node {
   // blocking call on a follower's node wakes up only when that follower applies the entry. Does
   // nothing if this replica is not the leader, or has already sent that index.
   void tell_commit(Instant now);
-  void set_timing(const Timing& timing);
+  void set_timing(const PeerTiming& timing);
   // Restarts the heartbeats or the election timer of a quiet (idle) group. Call this when work is
   // expected, or when contact with the leader's node is lost.
   void wake(Instant now);
@@ -102,10 +102,10 @@ class Node {
   // Reports that the link to a peer broke or came back. Messages in flight are considered lost.
   void on_link(NodeId peer, bool up, Instant now);
   // Reports a hole: durable entries that were found to be unreadable at run time. (Holes found at
-  // startup are passed in Restored.) The replica steps down if it leads, and asks its peers for the
-  // entries. If the entries are already applied, the caller can remove the hole without any peer,
-  // by taking a snapshot.
-  void on_hole(const Hole& hole, Instant now);
+  // startup are passed in RestoredState.) The replica steps down if it leads, and asks its peers
+  // for the entries. If the entries are already applied, the caller can remove the hole without any
+  // peer, by taking a snapshot.
+  void on_hole(const LogHole& hole, Instant now);
   // Reports that the caller can no longer apply the log to its state machine. The replica still
   // votes and stores entries, but a leader steps down, and the replica does not stand for election
   // until reinstate().
@@ -128,11 +128,11 @@ class Node {
   // Replaces propose() and take_ready(). The caller sets `append.at` and `append.payload`, and this
   // function sets the other fields. The caller must then send `append` to each of `followers` at
   // once, and write its entry to the log.
-  [[nodiscard]] bool propose_single(SingleAppend& append, Receivers& followers, Duties& duties,
+  [[nodiscard]] bool propose_single(SingleAppend& append, Receivers& followers, ReadyState& duties,
                                     Instant now);
   // The fast path for step() and take_ready() with a SingleAppend. The caller must write the entry
   // to the log, and send `from` an Acknowledgement once it is durable.
-  [[nodiscard]] bool accept_single(const SingleAppend& append, NodeId from, Duties& duties,
+  [[nodiscard]] bool accept_single(const SingleAppend& append, NodeId from, ReadyState& duties,
                                    Instant now);
   // The fast path for step() with an Acknowledgement.
   [[nodiscard]] bool acknowledged(const Acknowledgement& answer, NodeId from, Instant now);
@@ -167,8 +167,8 @@ class Node {
   // or zero if there is none.
   [[nodiscard]] Index first_hole() const;
   // Returns true if the end of the log may lack entries that this replica once acknowledged
-  // (Restored::tail_suspect). A suspect replica does not vote, campaign or count towards a quorum
-  // until a leader has brought it up to date.
+  // (RestoredState::tail_suspect). A suspect replica does not vote, campaign or count towards a
+  // quorum until a leader has brought it up to date.
   [[nodiscard]] bool suspect() const;
   // True if the leader's log lacks an entry that this replica has committed. This only happens if a
   // disk was restored from an old copy. The replica cannot be repaired, so the caller must replace

@@ -41,7 +41,7 @@ bool Progress::acknowledge(Index index) {
   match = std::max(match, index);
   next = std::max(next, index.next());
   inflight.free_through(index);
-  if (flow == Flow::kProbe && index.next() >= next) {
+  if (flow == ProgressState::kProbe && index.next() >= next) {
     become_replicate();
   }
   return has_advanced;
@@ -54,7 +54,8 @@ bool Progress::refuse(Index previous, Index hint) {
     lose_after(std::min(hint, previous.none() ? previous : previous.previous()));
     return true;
   }
-  if (flow == Flow::kSnapshot || (flow == Flow::kProbe && next.previous() != previous)) {
+  if (flow == ProgressState::kSnapshot ||
+      (flow == ProgressState::kProbe && next.previous() != previous)) {
     return false;
   }
   become_probe();
@@ -65,13 +66,13 @@ bool Progress::refuse(Index previous, Index hint) {
 void Progress::lose_after(Index index) {
   match = std::min(match, index);
   doubted = true;
-  if (flow != Flow::kSnapshot) {
+  if (flow != ProgressState::kSnapshot) {
     become_probe();
   }
 }
 
 void Progress::become_probe() {
-  flow = Flow::kProbe;
+  flow = ProgressState::kProbe;
   waiting = false;
   next = match.next();
   inflight.clear();
@@ -80,14 +81,14 @@ void Progress::become_probe() {
 }
 
 void Progress::become_replicate() {
-  flow = Flow::kReplicate;
+  flow = ProgressState::kReplicate;
   waiting = false;
   next = std::max(next, match.next());
   ASSERT(inflight.messages() == 0);
 }
 
 void Progress::become_snapshot() {
-  flow = Flow::kSnapshot;
+  flow = ProgressState::kSnapshot;
   waiting = false;
   inflight.clear();
   snapshot_index = Index();
@@ -98,32 +99,32 @@ void Progress::become_snapshot() {
 }
 
 void Progress::sent(Index last, size_t bytes) {
-  if (flow == Flow::kProbe) {
+  if (flow == ProgressState::kProbe) {
     waiting = true;
     return;
   }
-  ASSERT(flow == Flow::kReplicate && last >= next);
+  ASSERT(flow == ProgressState::kReplicate && last >= next);
   next = last.next();
   inflight.add(last, bytes);
 }
 
 bool Progress::may_append(const Options& options) const {
   switch (flow) {
-    case Flow::kProbe: return !waiting && !reading;
-    case Flow::kReplicate: return !reading && !inflight.full(options);
-    case Flow::kSnapshot: return false;
+    case ProgressState::kProbe: return !waiting && !reading;
+    case ProgressState::kReplicate: return !reading && !inflight.full(options);
+    case ProgressState::kSnapshot: return false;
   }
   return false;
 }
 
-uint64_t Rounds::begin(Instant now) {
+uint64_t HeartbeatRounds::begin(Instant now) {
   const auto at = static_cast<uint64_t>(std::max<int64_t>(now.nanos(), 1));
   newest_ = std::max(at, newest_ + 1);
   ahead_ = std::max(ahead_, newest_ - at);
   return newest_;
 }
 
-Instant Rounds::sent_at(uint64_t round) const {
+Instant HeartbeatRounds::sent_at(uint64_t round) const {
   ASSERT(round <= newest_);
   return Instant::from_nanos(static_cast<int64_t>(round) - static_cast<int64_t>(ahead_));
 }

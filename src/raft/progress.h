@@ -26,7 +26,7 @@
 
 namespace quorate::raft {
 
-enum class Flow : uint8_t { kProbe, kReplicate, kSnapshot };
+enum class ProgressState : uint8_t { kProbe, kReplicate, kSnapshot };
 
 // The unacknowledged appends to one follower, oldest first. An acknowledgement frees all appends up
 // to its index, because responses may be lost or merged.
@@ -40,11 +40,11 @@ class Inflight {
   [[nodiscard]] size_t bytes() const { return bytes_; }
 
  private:
-  struct Sent {
+  struct SentAppend {
     Index last;
     size_t bytes;
   };
-  Few<Sent, 2> sent_;  // a queue that starts at head_
+  SmallVector<SentAppend, 2> sent_;  // a queue that starts at head_
   size_t head_ = 0;
   size_t bytes_ = 0;
 };
@@ -55,7 +55,7 @@ struct Progress {
   // True if the follower's latest report says that it may have lost entries. Such a follower does
   // not count towards any quorum.
   bool suspect = false;
-  Flow flow = Flow::kProbe;
+  ProgressState flow = ProgressState::kProbe;
   bool waiting = false;  // a probe or chunk is in flight, or the chunk is being read
   bool reading = false;  // entries for this follower are being read from disk
   bool votes = false;    // a voter in the newest configuration
@@ -104,7 +104,7 @@ struct Progress {
 // The caller identifies each read by a number, its `context`. A retry with the same number replaces
 // the earlier read and records the current commit index, so that it cannot return stale data.
 
-class Rounds {
+class HeartbeatRounds {
  public:
   // Begins a round of heartbeats and returns its number, which exceeds all earlier numbers.
   uint64_t begin(Instant now);

@@ -42,26 +42,26 @@ namespace quorate::raft {
 }
 
 enum class Vote : uint8_t { kMissing, kYes, kNo };
-enum class Tally : uint8_t { kPending, kWon, kLost };
+enum class VoteResult : uint8_t { kPending, kWon, kLost };
 
 // The result of an election among one set of voters.
-[[nodiscard]] constexpr Tally tally_of(size_t voters, size_t yes, size_t no) {
+[[nodiscard]] constexpr VoteResult tally_of(size_t voters, size_t yes, size_t no) {
   ASSERT(yes + no <= voters);
   const size_t needed = voters / 2 + 1;
   if (voters == 0 || yes >= needed) {
-    return Tally::kWon;
+    return VoteResult::kWon;
   }
-  return voters - no < needed ? Tally::kLost : Tally::kPending;
+  return voters - no < needed ? VoteResult::kLost : VoteResult::kPending;
 }
 // The result of a joint election, which needs a majority of both the old and the new voters.
-[[nodiscard]] constexpr Tally both(Tally incoming, Tally outgoing) {
-  if (incoming == Tally::kLost || outgoing == Tally::kLost) {
-    return Tally::kLost;
+[[nodiscard]] constexpr VoteResult both(VoteResult incoming, VoteResult outgoing) {
+  if (incoming == VoteResult::kLost || outgoing == VoteResult::kLost) {
+    return VoteResult::kLost;
   }
-  if (incoming == Tally::kWon && outgoing == Tally::kWon) {
-    return Tally::kWon;
+  if (incoming == VoteResult::kWon && outgoing == VoteResult::kWon) {
+    return VoteResult::kWon;
   }
-  return Tally::kPending;
+  return VoteResult::kPending;
 }
 
 template <class ValueOf>
@@ -84,7 +84,7 @@ template <class ValueOf>
 }
 
 template <class VoteOf>
-[[nodiscard]] Tally tally(const std::vector<NodeId>& voters, VoteOf&& vote_of) {
+[[nodiscard]] VoteResult tally(const std::vector<NodeId>& voters, VoteOf&& vote_of) {
   size_t yes = 0;
   size_t no = 0;
   for (const NodeId node : voters) {
@@ -101,8 +101,8 @@ template <class VoteOf>
 
 // Counts the votes of an election in `config`. `vote_of(NodeId)` must return a voter's Vote.
 template <class VoteOf>
-[[nodiscard]] Tally tally(const Config& config, VoteOf&& vote_of) {
-  const Tally incoming = tally(config.voters, vote_of);
+[[nodiscard]] VoteResult tally(const Config& config, VoteOf&& vote_of) {
+  const VoteResult incoming = tally(config.voters, vote_of);
   if (!config.joint() || MUTANT(joint_counts_one_majority)) {
     return incoming;
   }

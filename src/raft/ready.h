@@ -59,17 +59,17 @@ struct PersistPoint {
 };
 
 // The nodes that an append is sent to.
-using Receivers = Few<NodeId, limits::kReplicasMax>;
+using Receivers = SmallVector<NodeId, limits::kReplicasMax>;
 
 // The hard state to save, the value to pass to on_persisted(), and how far to apply. Ready shares
 // these fields with the results of fast-path functions such as Node::propose_single().
-struct Duties {
+struct ReadyState {
   std::optional<HardState> hard_state;
   PersistPoint persist_through;
   Index commit;  // the owner may apply the entries through this index; never decreases
 };
 
-struct Ready : Duties {
+struct Ready : ReadyState {
   // The entries to write to the log, with consecutive indexes. If the log already has the first
   // index, that entry and all later ones are replaced. The exception is a repair: entries that were
   // lost on disk and resent by a peer replace only themselves, and later entries are kept.

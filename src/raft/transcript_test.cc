@@ -391,7 +391,7 @@ class RaftScript : public quorate::testing::Script {
     return "";
   }
   std::string hole(const Line& line) {
-    const Hole lost{Index(line.arg_number(1)), Index(line.arg_number(2))};
+    const LogHole lost{Index(line.arg_number(1)), Index(line.arg_number(2))};
     for (uint64_t i = lost.first.value(); i <= lost.last.value(); ++i) {
       cluster_.at(id(line)).durable.lost.insert(i);
       cluster_.at(id(line)).written.lost.insert(i);

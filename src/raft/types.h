@@ -35,7 +35,7 @@ struct Entry {
 
 // Entries with consecutive indexes. Usually there is only one, because the node packs all commands
 // of one event loop iteration into a single entry.
-using Entries = Few<Entry, 1>;
+using Entries = SmallVector<Entry, 1>;
 
 // Raft's persistent state, which must be durable before any message that depends on it is sent. The
 // exception is `commit`, which is only a hint for recovery and is safe to lose.
@@ -65,17 +65,17 @@ enum class ChangeKind : uint8_t {
   kRemove = 3,
 };
 
-struct Change {
+struct MemberChange {
   ChangeKind kind = ChangeKind::kAddVoter;
   NodeId node;
-  bool operator==(const Change&) const = default;
+  bool operator==(const MemberChange&) const = default;
 };
 
 // A membership change. If several voters change, or `joint` is set, the group enters a joint
 // configuration. Once the joint configuration is committed, the leader automatically proposes an
 // empty change to leave it.
 struct ConfigChange {
-  std::vector<Change> changes;
+  std::vector<MemberChange> changes;
   bool joint = false;
   bool operator==(const ConfigChange&) const = default;
 };
@@ -106,10 +106,10 @@ struct TermRun {
 };
 
 // Entries first..last inclusive that were once durable here and cannot be read any more.
-struct Hole {
+struct LogHole {
   Index first;
   Index last;
-  bool operator==(const Hole&) const = default;
+  bool operator==(const LogHole&) const = default;
 };
 
 struct Options {
@@ -150,7 +150,7 @@ struct Options {
 };
 
 // Timing information about the other members, passed to Node::set_timing().
-struct Timing {
+struct PeerTiming {
   // The round trip time to the farthest member. A longer round trip increases the election timeouts
   // and the limit on unacknowledged bytes. It does not affect the leader's lease, or how long a
   // follower rejects vote requests after a heartbeat.
@@ -162,14 +162,14 @@ struct Timing {
 };
 
 // The state of a replica when its process starts, from the WAL and the newest snapshot.
-struct Restored {
+struct RestoredState {
   HardState hard_state;
   // Without a snapshot, `snapshot.index` is 0 and `snapshot.config` is the initial configuration.
   SnapshotMeta snapshot;
   Index last;                         // last entry of the log; snapshot.index if the log is empty
   std::vector<TermRun> terms;         // the terms of the entries from snapshot.index on
   std::vector<struct Entry> configs;  // the config entries after the snapshot, in order
-  std::vector<Hole> holes;
+  std::vector<LogHole> holes;
   // True if entries that were once durable may be missing at the end of the log. This happens, for
   // example, if the WAL that all groups share has a damaged record whose group is unknown. The
   // replica must not vote or lead until a leader has brought it up to date.

@@ -16,12 +16,12 @@ namespace quorate::redis {
 namespace {
 
 // The exception that aborts a command. Only execute() catches it.
-struct Ending {
+struct CommandAborted {
   Outcome outcome;
   std::string error;
 };
 
-// The cost of the exception that aborts a failed command, in steps of its Budget. Unwinding the
+// The cost of the exception that aborts a failed command, in steps of its WorkBudget. Unwinding the
 // stack takes about ten microseconds.
 constexpr uint64_t kExceptionSteps = 100;
 
@@ -106,23 +106,23 @@ void perform(Session& session, const Command& command, Arguments arguments, Repl
 }
 
 Outcome execute(Session& session, const Command& command, Arguments arguments, Reply& reply) {
-  const Reply::Mark mark = reply.mark();
+  const Reply::Savepoint mark = reply.mark();
   const size_t effects = session.effects == nullptr ? 0 : session.effects->size();
   const Db effects_db = session.effects_db;
   const Db db = session.db;
-  const Lookups lookups = session.lookups;
+  const LookupCounters lookups = session.lookups;
   const uint64_t temporary_bytes = session.temporary_bytes;
   const bool may_change = session.store != nullptr && command.may_change();
   if (may_change) {
     session.store->begin();
   }
-  Ending ending;
+  CommandAborted ending;
   try {
     perform(session, command, arguments, reply);
     session.temporary_bytes = temporary_bytes;
     charge_reply(session, reply.weight() - mark.weight);
     return Outcome::kDone;
-  } catch (Ending& thrown) {
+  } catch (CommandAborted& thrown) {
     ending = std::move(thrown);  // undo() may yield, so it must run outside the catch block
   }
   session.steps += kExceptionSteps;
@@ -317,7 +317,9 @@ int64_t Call::integer(size_t at, std::string_view error) const {
   return value;
 }
 
-void Call::fail(std::string_view error) { throw Ending{Outcome::kDone, std::string(error)}; }
+void Call::fail(std::string_view error) {
+  throw CommandAborted{Outcome::kDone, std::string(error)};
+}
 
 void Call::require_ok(const Status& status) {
   if (!status.ok()) {
@@ -332,7 +334,7 @@ void Call::require_string_size(uint64_t bytes) {
 }
 
 void Call::end_like(Outcome outcome) {
-  throw Ending{outcome, outcome == Outcome::kStopped ? kWasStopped : ""};
+  throw CommandAborted{outcome, outcome == Outcome::kStopped ? kWasStopped : ""};
 }
 
 uint64_t Call::random() {
@@ -372,7 +374,7 @@ void Call::allocate(uint64_t bytes) {
 }
 
 void Call::charge_changes() {
-  const Store::Cost cost = store().collect_cost();
+  const Store::WriteCost cost = store().collect_cost();
   session.changed_bytes = cost.memory_bytes;
   allocate(0);
   maybe_yield(cost.steps);
@@ -468,8 +470,8 @@ void Call::copy(Address source, Address target) {
   }
   Collection from(*this, source, key.type);
   Collection to(*this, target, key.type, Collection::kReplace);
-  const Rows rows = to.rows("");
-  for (Rows::Cursor at = from.rows("").first(); at.valid(); at.next()) {
+  const CollectionRows rows = to.rows("");
+  for (CollectionRows::Cursor at = from.rows("").first(); at.valid(); at.next()) {
     rows.put(at.name(), at.value());
   }
   to.count = from.count;
@@ -487,7 +489,7 @@ void Call::notify(Event event, std::string_view name, Address at) {
   }
 }
 
-void Call::block(Blocked blocked) {
+void Call::block(BlockedResult blocked) {
   if (session.may_block) {
     session.blocked = std::move(blocked);
   }

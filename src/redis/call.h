@@ -8,8 +8,8 @@
 //
 // Commands must be deterministic: now() is their only clock, and random() their only randomness.
 //
-// A Budget limits the work and memory of a command; exceeding it fails with TOOLARGE. Accesses to
-// keys and collections are charged to the budget automatically. In addition, a command must call
+// A WorkBudget limits the work and memory of a command; exceeding it fails with TOOLARGE. Accesses
+// to keys and collections are charged to the budget automatically. In addition, a command must call
 // maybe_yield() during a long computation, and allocate() when it collects data. These charges
 // decide whether a write succeeds, so they must be the same on all replicas. They must not depend
 // on container capacities, on sizeof, or on the standard library's sort algorithm.
@@ -91,17 +91,17 @@ struct Access {
 };
 
 // The result of a blocking command that found no data and must wait.
-struct Blocked {
+struct BlockedResult {
   int64_t timeout_millis = 0;           // 0: no timeout
   std::vector<std::string> again = {};  // the command to retry; empty: the same command
 };
 
-// The cost of looking up a key or a collection element, in steps of the command's Budget. In a
+// The cost of looking up a key or a collection element, in steps of the command's WorkBudget. In a
 // large table, such a lookup is a CPU cache miss.
 inline constexpr uint64_t kLookupSteps = 4;
 
 // The limits of one command, one transaction or one script.
-struct Budget {
+struct WorkBudget {
   // The limit on work. A step is about 100 ns of CPU time; Call::maybe_yield() charges the steps.
   uint64_t steps = 56'000'000;
   // The limit on memory. It covers the old records that are saved for a rollback, the growth of the
@@ -111,7 +111,7 @@ struct Budget {
 
 // The context of the commands of one pipeline, transaction or script.
 struct Session {
-  const View& view;
+  const StoreView& view;
   Store* store = nullptr;  // the same object as `view`; null in a read
   const Access& access;
   Stamp now = {};
@@ -134,7 +134,7 @@ struct Session {
   Interpreter* interpreter = nullptr;
   std::string* effects = nullptr;
 
-  std::optional<Blocked> blocked = {};
+  std::optional<BlockedResult> blocked = {};
   // Holds the error if a command has hit a limit that Redis does not have, such as a quota. Redis
   // applications do not expect such an error in the middle of a script or transaction, so the whole
   // script or transaction is undone. The owner of the session must reset this field before it runs
@@ -146,7 +146,7 @@ struct Session {
   uint64_t changed_bytes = 0;    // the store's Cost::memory_bytes at the last charge
   uint64_t temporary_bytes = 0;  // allocated by the running commands
   Db effects_db = 0;             // the database that is selected at the end of `effects`
-  Lookups lookups = {};
+  LookupCounters lookups = {};
   // The names of the destructive commands, such as FLUSHALL, that scripts have called, without
   // duplicates. The audit log records them.
   std::vector<std::string_view> destructive = {};
@@ -294,7 +294,7 @@ class Call {
   void notify(Event event, std::string_view name, Address at);
   // Asks the client's node to retry the command whenever one of its keys changes. The command must
   // still write a reply, which the client gets on timeout or if blocking is not allowed.
-  void block(Blocked blocked);
+  void block(BlockedResult blocked);
   // A blocking pop calls this with the command that would put the popped elements back, such as an
   // LPUSH. The group runs that command if the reply of the pop may not have reached the client.
   void add_unacked_pop(Arguments putting_back);

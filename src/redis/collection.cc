@@ -27,8 +27,8 @@ std::string behind(std::string prefix) {
   return prefix;
 }
 
-// Returns the cost of a search in the table, in steps of the command's Budget. Long keys cost more,
-// because each level of the table's index may compare the whole key.
+// Returns the cost of a search in the table, in steps of the command's WorkBudget. Long keys cost
+// more, because each level of the table's index may compare the whole key.
 uint64_t steps_to_seek(size_t key_bytes) { return kSeekSteps + key_bytes / 64; }
 // Returns the cost of repositioning a cursor. This is cheaper than a new search, because the
 // cursor's search path is still in the CPU cache.
@@ -50,7 +50,7 @@ uint64_t read_big_endian(std::string_view text, size_t bytes) {
   return number;
 }
 
-bool parse_head(std::string_view value, Head& head) {
+bool parse_head(std::string_view value, CollectionHeader& head) {
   Reader reader(value);
   head.id = reader.varint();
   head.count = reader.varint();
@@ -59,7 +59,7 @@ bool parse_head(std::string_view value, Head& head) {
   return reader.ok();
 }
 
-void append_head(const Head& head, std::string& out) {
+void append_head(const CollectionHeader& head, std::string& out) {
   ShortWriter<30> numbers;
   numbers.varint(head.id);
   numbers.varint(head.count);
@@ -81,7 +81,7 @@ std::string meta_rows_prefix(uint32_t keyspace) {
   return prefix;
 }
 
-void for_each_field_ttl(const state::Table& table, const Head& head,
+void for_each_field_ttl(const state::Table& table, const CollectionHeader& head,
                         const std::function<void(std::string_view field, Stamp expires)>& visit) {
   const std::string prefix = rows_prefix(head.id).append(kFieldTtlTag);
   for (auto at = table.at_or_after(prefix); at.valid() && at.key().starts_with(prefix); at.next()) {
@@ -92,12 +92,12 @@ void for_each_field_ttl(const state::Table& table, const Head& head,
 
 // ---- collections --------------------------------------------------------------------------------
 
-Collection::Collection(Call& call, Address at, Type type, Open open)
+Collection::Collection(Call& call, Address at, Type type, OpenMode open)
     : call_(call), at_(at), type_(type) {
   const Key key = open == kReplace ? Key() : call.find(at);
   if (key.found) {
     Call::require(key.type == type, kWrongType);
-    Head head;
+    CollectionHeader head;
     found_ = parse_head(key.value, head);
     ASSERT(found_, "cannot decode the stored header of a collection");
     id_ = head.id;
@@ -151,12 +151,12 @@ bool Collection::save() {
 
 // ---- rows ---------------------------------------------------------------------------------------
 
-Rows::Rows(Call& call, MetaRows meta_rows, std::string_view tag)
+CollectionRows::CollectionRows(Call& call, MetaRows meta_rows, std::string_view tag)
     : call_(&call), tag_(meta_rows_prefix(call.session.view.keyspace())) {
   tag_.append(1, static_cast<char>(meta_rows)).append(tag);
 }
 
-Rows::Decoded Rows::decoded() const {
+CollectionRows::Decoded CollectionRows::decoded() const {
   if (owner_ == nullptr || owner_->fields.empty() || tag_.empty() ||
       (owner_->type_ != Type::kSet && owner_->type_ != Type::kSortedSet)) {
     return nullptr;
@@ -176,7 +176,7 @@ Rows::Decoded Rows::decoded() const {
 // Returns the table key of a row (one element of a collection). A client may search for a name that
 // is too long to be stored. Such a name is truncated to kRowNameBytesMax + 1 bytes. The truncated
 // name sorts at the same position, and is still too long to match any stored name.
-std::string Rows::key_of(std::string_view name) const {
+std::string CollectionRows::key_of(std::string_view name) const {
   name = name.substr(0, kRowNameBytesMax + 1);
   call_->maybe_yield_for(tag_.size() + name.size());
   std::string key;
@@ -188,7 +188,7 @@ std::string Rows::key_of(std::string_view name) const {
   return key;
 }
 
-std::optional<std::string_view> Rows::find(std::string_view name) const {
+std::optional<std::string_view> CollectionRows::find(std::string_view name) const {
   if (const Decoded small = decoded()) {
     const size_t rank = small->rank(name);
     const bool is_found = rank < small->rows().size() && small->rows()[rank].name == name;
@@ -201,7 +201,7 @@ std::optional<std::string_view> Rows::find(std::string_view name) const {
   return table().find(key_of(name));
 }
 
-bool Rows::put(std::string_view name, std::string_view value) const {
+bool CollectionRows::put(std::string_view name, std::string_view value) const {
   Call::require(tag_.size() + name.size() <= kRowNameBytesMax,
                 "TOOLARGE a member or a name has at most 1 MiB");
   Call::require(value.size() <= limits::kValueBytesMax, "TOOLARGE an element has at most 8 MiB");
@@ -211,7 +211,7 @@ bool Rows::put(std::string_view name, std::string_view value) const {
     owner_->prefix_ = rows_prefix(owner_->id_);
   }
   const std::string key = key_of(name);
-  const state::Table::Place place = table().locate(key);
+  const state::Table::LookupHint place = table().locate(key);
   if (owner_ != nullptr) {
     owner_->bytes_ += value.size();
     owner_->bytes_ += place.found() ? -table().record(place).size()
@@ -222,9 +222,9 @@ bool Rows::put(std::string_view name, std::string_view value) const {
   return !place.found();
 }
 
-bool Rows::erase(std::string_view name) const {
+bool CollectionRows::erase(std::string_view name) const {
   const std::string key = key_of(name);
-  const state::Table::Place place = table().locate(key);
+  const state::Table::LookupHint place = table().locate(key);
   if (!place.found()) {
     return false;
   }
@@ -237,7 +237,7 @@ bool Rows::erase(std::string_view name) const {
   return true;
 }
 
-uint64_t Rows::rank(std::string_view name) const {
+uint64_t CollectionRows::rank(std::string_view name) const {
   if (const Decoded small = decoded()) {
     return small->rank(name);
   }
@@ -245,7 +245,7 @@ uint64_t Rows::rank(std::string_view name) const {
   return table().rank(key_of(name)) - table().rank(key_of({}));
 }
 
-uint64_t Rows::size() const {
+uint64_t CollectionRows::size() const {
   if (const Decoded small = decoded()) {
     return small->rows().size();
   }
@@ -253,7 +253,7 @@ uint64_t Rows::size() const {
   return table().rank(behind(key_of({}))) - table().rank(key_of({}));
 }
 
-Rows::Cursor Rows::first() const {
+CollectionRows::Cursor CollectionRows::first() const {
   if (const Decoded small = decoded()) {
     return {*call_, small, 0};
   }
@@ -262,28 +262,28 @@ Rows::Cursor Rows::first() const {
   return {*call_, std::move(prefix), at};
 }
 
-Rows::Cursor Rows::last() const {
+CollectionRows::Cursor CollectionRows::last() const {
   if (const Decoded small = decoded()) {
     return {*call_, small, small->rows().size() - 1};
   }
   return {*call_, key_of({}), table().before(behind(key_of({})))};
 }
 
-Rows::Cursor Rows::at_or_after(std::string_view name) const {
+CollectionRows::Cursor CollectionRows::at_or_after(std::string_view name) const {
   if (const Decoded small = decoded()) {
     return {*call_, small, small->rank(name)};
   }
   return {*call_, key_of({}), table().at_or_after(key_of(name))};
 }
 
-Rows::Cursor Rows::before(std::string_view name) const {
+CollectionRows::Cursor CollectionRows::before(std::string_view name) const {
   if (const Decoded small = decoded()) {
     return {*call_, small, small->rank(name) - 1};
   }
   return {*call_, key_of({}), table().before(key_of(name))};
 }
 
-Rows::Cursor Rows::at_rank(uint64_t rank) const {
+CollectionRows::Cursor CollectionRows::at_rank(uint64_t rank) const {
   if (const Decoded small = decoded()) {
     return {*call_, small, rank};
   }
@@ -291,25 +291,25 @@ Rows::Cursor Rows::at_rank(uint64_t rank) const {
   return {*call_, key_of({}), table().at_rank(place)};
 }
 
-Rows::Cursor::Cursor(Call& call, std::string prefix, state::Table::Cursor at)
+CollectionRows::Cursor::Cursor(Call& call, std::string prefix, state::Table::Cursor at)
     : call_(&call), at_(at), key_(std::move(prefix)), prefix_(key_.size()) {
   load_row();
   call.maybe_yield(steps_to_seek(key_.size()));
 }
 
-Rows::Cursor::Cursor(Call& call, Decoded decoded, uint64_t rank)
+CollectionRows::Cursor::Cursor(Call& call, Decoded decoded, uint64_t rank)
     : call_(&call), decoded_(std::move(decoded)) {
   move_to(rank);
 }
 
 // Moving back from rank 0 wraps around to UINT64_MAX, which makes the cursor invalid.
-void Rows::Cursor::move_to(uint64_t rank) {
+void CollectionRows::Cursor::move_to(uint64_t rank) {
   rank_ = rank;
   is_valid_ = rank < decoded_->rows().size();
   call_->maybe_yield(is_valid_ ? 1 + name().size() / 256 : 0);
 }
 
-void Rows::Cursor::load_row() {
+void CollectionRows::Cursor::load_row() {
   is_valid_ = at_.valid() && at_.key().starts_with(std::string_view(key_).substr(0, prefix_));
   if (is_valid_) {
     key_.assign(at_.key());
@@ -321,23 +321,23 @@ void Rows::Cursor::load_row() {
   }
 }
 
-std::string_view Rows::Cursor::value() const {
+std::string_view CollectionRows::Cursor::value() const {
   if (decoded_ != nullptr) {
     return decoded_->rows()[rank_].value;
   }
-  const View& view = call_->session.view;
+  const StoreView& view = call_->session.view;
   if (revision_ == view.revision()) {
     return at_.record();
   }
   return view.table().find(key_).value();
 }
 
-void Rows::Cursor::next() {
+void CollectionRows::Cursor::next() {
   ASSERT(is_valid_);
   if (decoded_ != nullptr) {
     return move_to(rank_ + 1);
   }
-  const View& view = call_->session.view;
+  const StoreView& view = call_->session.view;
   if (revision_ == view.revision()) {
     at_.next();
   } else {
@@ -349,12 +349,12 @@ void Rows::Cursor::next() {
   load_row();
 }
 
-void Rows::Cursor::previous() {
+void CollectionRows::Cursor::previous() {
   ASSERT(is_valid_);
   if (decoded_ != nullptr) {
     return move_to(rank_ - 1);
   }
-  const View& view = call_->session.view;
+  const StoreView& view = call_->session.view;
   if (revision_ == view.revision()) {
     at_.previous();
   } else {

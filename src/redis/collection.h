@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Collection: a handle through which a command uses a list, set, sorted set, hash or stream. Rows:
-// the table records that store its elements, presented as an ordered map from names to values.
-// README.md shows the rows of each type.
+// Collection: a handle through which a command uses a list, set, sorted set, hash or stream.
+// CollectionRows: the table records that store its elements, presented as an ordered map from names
+// to values. README.md shows the rows of each type.
 //
 // The value under a collection's key is a header, called its head. A Collection works on a copy of
 // the head, which only save() writes back. So two Collection objects for the same key would get out
@@ -29,21 +29,21 @@ class Collection;
 // Call::maybe_yield()). This is the cost of one search in the sorted table.
 inline constexpr uint64_t kSeekSteps = 6;
 
-// A row is a table record that stores part of a collection, such as one member of a set. Rows gives
-// access to those rows of one collection whose names begin with a given tag, such as "m" for
-// members. All names in this interface omit the tag. It is safe to pass string_views that point
-// into stored rows. put() fails if a name is longer than limits::kRedisMemberBytesMax, or a value
-// longer than limits::kValueBytesMax. Rows is a view that is cheap to copy; its collection must
-// outlive it.
+// A row is a table record that stores part of a collection, such as one member of a set.
+// CollectionRows gives access to those rows of one collection whose names begin with a given tag,
+// such as "m" for members. All names in this interface omit the tag. It is safe to pass
+// string_views that point into stored rows. put() fails if a name is longer than
+// limits::kRedisMemberBytesMax, or a value longer than limits::kValueBytesMax. CollectionRows is a
+// view that is cheap to copy; its collection must outlive it.
 //
 // A small set or sorted set is stored in a single value (compact.h), and has no rows. This class
 // can still read it, from a decoded copy, but only the class Members can change it.
-class Rows {
+class CollectionRows {
  public:
   using Decoded = std::shared_ptr<const compact::DecodedRows>;
 
   // Opens metadata rows of the keyspace, such as its scripts or settings. They belong to no key.
-  Rows(Call& call, MetaRows meta_rows, std::string_view tag = {});
+  CollectionRows(Call& call, MetaRows meta_rows, std::string_view tag = {});
 
   // Returns the value of the row, or nullopt. The view is valid until the store next changes.
   [[nodiscard]] std::optional<std::string_view> find(std::string_view name) const;
@@ -76,7 +76,7 @@ class Rows {
     void previous();
 
    private:
-    friend class Rows;
+    friend class CollectionRows;
     Cursor(Call& call, std::string prefix, state::Table::Cursor at);
     Cursor(Call& call, Decoded decoded, uint64_t rank);
     void load_row();
@@ -106,7 +106,7 @@ class Rows {
 
  private:
   friend class Collection;
-  Rows(Call& call, Collection& owner, std::string_view tag)
+  CollectionRows(Call& call, Collection& owner, std::string_view tag)
       : call_(&call), owner_(&owner), tag_(tag) {}
   [[nodiscard]] std::string key_of(std::string_view name) const;
   [[nodiscard]] const state::Table& table() const { return call_->session.view.table(); }
@@ -118,13 +118,13 @@ class Rows {
 
 class Collection {
  public:
-  enum Open : uint8_t {
+  enum OpenMode : uint8_t {
     kAsItIs,   // fails if the key has another type; a missing key is an empty collection
     kReplace,  // starts empty and without TTL; save() replaces the key of any type
   };
   // The key's name must outlive the object.
-  Collection(Call& call, Address at, Type type, Open open = kAsItIs);
-  Collection(Call& call, std::string_view key, Type type, Open open = kAsItIs)
+  Collection(Call& call, Address at, Type type, OpenMode open = kAsItIs);
+  Collection(Call& call, std::string_view key, Type type, OpenMode open = kAsItIs)
       : Collection(call, call.address(key), type, open) {}
   Collection(const Collection&) = delete;
   Collection& operator=(const Collection&) = delete;
@@ -135,7 +135,7 @@ class Collection {
   // The size of the whole collection, as quotas count it: the header under its key, plus the table
   // records (rows) with its elements.
   [[nodiscard]] uint64_t bytes() const { return bytes_ + fields.size(); }
-  [[nodiscard]] Rows rows(std::string_view tag) { return {call_, *this, tag}; }
+  [[nodiscard]] CollectionRows rows(std::string_view tag) { return {call_, *this, tag}; }
   // Writes the collection's header (the head) under its key. Call save() after changing rows or the
   // public fields below, but not if nothing has changed, because watchers would be notified. If
   // `count` is 0, save() deletes the key and returns false. An empty stream is not deleted.
@@ -155,12 +155,12 @@ class Collection {
   void forget_rows();
   // The size of a member's score: 0 unless this is a sorted set.
   [[nodiscard]] size_t score_bytes() const;
-  // A small set is packed into `fields`, and Rows reads it from a cached, decoded copy. This drops
-  // the copy. Call it after each change of `fields`.
+  // A small set is packed into `fields`, and CollectionRows reads it from a cached, decoded copy.
+  // This drops the copy. Call it after each change of `fields`.
   void forget_decoded_rows() { decoded_ = {}; }
 
  private:
-  friend class Rows;
+  friend class CollectionRows;
   // save() calls this hook before writing the head. A subclass overrides the hook to encode its own
   // member variables into `fields`.
   virtual void encode_fields() {}
@@ -174,7 +174,7 @@ class Collection {
   uint64_t bytes_ = 0;
   uint64_t allocated_bytes_ = 0;  // charged for the copy of the head, and for decoded rows
   std::string prefix_;
-  std::array<Rows::Decoded, 2> decoded_;  // by DecodedRows::Order
+  std::array<CollectionRows::Decoded, 2> decoded_;  // by DecodedRows::Order
 };
 
 // The TTL of a hash field is stored in two table records: one sorted by field, and one by expiry
@@ -183,7 +183,7 @@ inline constexpr std::string_view kFieldTtlTag = "t";
 inline constexpr std::string_view kExpiryOrderTag = "e";
 // Visits the fields of a stored hash that have a TTL, in the order of their names. That includes
 // the fields that have expired and are not removed yet.
-void for_each_field_ttl(const state::Table& table, const Head& head,
+void for_each_field_ttl(const state::Table& table, const CollectionHeader& head,
                         const std::function<void(std::string_view field, Stamp expires)>& visit);
 
 // These encode and decode big-endian numbers, which sort in numeric order when compared as bytes.

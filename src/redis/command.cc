@@ -18,9 +18,9 @@ constexpr size_t kQuotedBytesMax = 128;
 
 // A hash table of commands with linear probing. A lookup must be fast, because every replica looks
 // up each command that it applies. Lookups therefore neither copy nor allocate.
-class Directory {
+class CommandIndex {
  public:
-  Directory() {
+  CommandIndex() {
     for (const std::span<const Command> family :
          {string_commands(), key_commands(), bit_commands(), hyperloglog_commands(),
           hash_commands(), hash_ttl_commands(), set_commands(), sort_commands(), list_commands(),
@@ -65,8 +65,8 @@ class Directory {
   std::vector<const Command*> all_;
 };
 
-inline const Directory& directory() {
-  static const Directory kDirectory;
+inline const CommandIndex& directory() {
+  static const CommandIndex kDirectory;
   return kDirectory;
 }
 
@@ -219,7 +219,7 @@ uint64_t range_copied(Arguments arguments, uint64_t size) {
   return end - std::min(end, begin);
 }
 
-Copied Command::copied() const {
+CopyEstimator Command::copied() const {
   static constexpr std::string_view kWithoutStrings[] = {"list",   "hash", "set",   "sorted-set",
                                                          "stream", "geo",  "pubsub"};
   if (keys.copied != nullptr) {

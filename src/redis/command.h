@@ -79,15 +79,15 @@ using KeyUses = std::vector<KeyUse>;
 inline constexpr uint8_t kReadWrite = rights::kRead | rights::kWrite;
 
 // Counts key lookups, for keyspace_hits and keyspace_misses in INFO.
-struct Lookups {
+struct LookupCounters {
   uint64_t hits = 0;
   uint64_t misses = 0;
 
-  void operator+=(const Lookups& other) {
+  void operator+=(const LookupCounters& other) {
     hits += other.hits;
     misses += other.misses;
   }
-  bool operator==(const Lookups&) const = default;
+  bool operator==(const LookupCounters&) const = default;
 };
 
 // How often scripts have called one command, for INFO commandstats and the audit log.
@@ -110,7 +110,7 @@ struct ScriptCalls {
 
 // Estimates how many bytes a command copies, within the state or into its reply, if one of its keys
 // holds a string of `size` bytes. A node uses the estimate to throttle expensive commands.
-using Copied = uint64_t (*)(Arguments arguments, uint64_t size);
+using CopyEstimator = uint64_t (*)(Arguments arguments, uint64_t size);
 [[nodiscard]] inline uint64_t nothing_copied(Arguments, uint64_t) { return 0; }
 [[nodiscard]] inline uint64_t all_copied(Arguments, uint64_t size) { return size; }
 // True if an argument at position `first` or later equals `lower_word`, ignoring case.
@@ -138,13 +138,13 @@ struct Keys {
   // different rights. The function must tolerate any arguments of the right arity; the command
   // itself rejects malformed arguments.
   void (*find)(Arguments arguments, KeyUses& uses) = nullptr;
-  Copied copied = nullptr;  // null: see Command::copied()
+  CopyEstimator copied = nullptr;  // null: see Command::copied()
   // True for a command like LMOVE, which mostly moves or delivers existing data, but may need a
   // little more memory, for example for the name of a new key. A node at its memory limit still
   // accepts such a command, until it has also used up its memory reserve.
   bool uses_reserve = false;
 
-  [[nodiscard]] constexpr Keys with(Copied estimate) const {
+  [[nodiscard]] constexpr Keys with(CopyEstimator estimate) const {
     return {first, last, step, find, estimate, uses_reserve};
   }
   [[nodiscard]] constexpr Keys using_reserve() const {
@@ -158,20 +158,22 @@ inline constexpr Keys kEachKey = {1, -1, 1};
 // the position of numkeys.
 void add_counted_keys(Arguments arguments, size_t at, uint8_t rights, KeyUses& uses);
 
-// Level: the format level (state::kFormatLevel) of the release that added a command or an option.
+// The format level (state::kFormatLevel) of the release that added a command or an option.
 // It has no default constructor, so a row of the table that omits its level does not compile.
-class Level {
+class FormatLevel {
  public:
   // Returns the format level that the newest option in `arguments` needs. The function must
   // tolerate any arguments of the right arity.
   using OfOptions = uint8_t (*)(Arguments arguments);
 
-  constexpr explicit Level(uint8_t number, OfOptions of_options = nullptr)
+  constexpr explicit FormatLevel(uint8_t number, OfOptions of_options = nullptr)
       : number_(number), of_options_(of_options) {}
   // Use this for a command that gained options in a later release. `options` returns the format
   // level that a call's options need. The command must treat them as unknown while Session::level
   // is lower, so that old and new replicas both reject them until the cluster is upgraded.
-  [[nodiscard]] constexpr Level with(OfOptions options) const { return Level(number_, options); }
+  [[nodiscard]] constexpr FormatLevel with(OfOptions options) const {
+    return FormatLevel(number_, options);
+  }
 
   [[nodiscard]] constexpr uint8_t number() const { return number_; }
   [[nodiscard]] uint8_t of(Arguments arguments) const {
@@ -188,7 +190,7 @@ class Level {
 // A format level is a version of the command set. Once a level is released, its commands must never
 // change, because old and new replicas must execute them identically. A new command or option
 // belongs to the next level.
-inline constexpr Level kLevel1{1};
+inline constexpr FormatLevel kLevel1{1};
 
 // The Redis version that we report. Client libraries use it to decide which commands they can send.
 // Scripts can read it, so changing it needs a new format level.
@@ -201,7 +203,7 @@ struct Command {
   Keys keys;
   std::string_view group;  // as in COMMAND DOCS, such as "string"
   std::string_view since;  // the version of Redis that introduced it
-  Level level;
+  FormatLevel level;
   // A one-line description for COMMAND DOCS. For a subcommand, it also appears in the reply to
   // HELP. That reply comes from the state machine and must be the same on all replicas, so changing
   // a subcommand's summary needs a new format level.
@@ -216,7 +218,7 @@ struct Command {
   // Returns the function that estimates how many bytes the command copies, by which a node
   // throttles expensive commands. This is `keys.copied` if it is set. By default, a write that can
   // apply to a string is assumed to copy the whole string, and any other command to copy nothing.
-  [[nodiscard]] Copied copied() const;
+  [[nodiscard]] CopyEstimator copied() const;
 };
 
 // True if the command may make the state larger: it has kDenyOom, or it is a script that may write.

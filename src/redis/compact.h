@@ -64,8 +64,8 @@ void append(std::string& fields, std::string_view member);
 void insert(std::string& fields, std::string_view member, std::string_view score);
 
 // A copy of a compact set, decoded into sorted records (rows) like those of a large set. Commands
-// that iterate or need ranks read this copy through redis::Rows, so the same code works for both
-// encodings.
+// that iterate or need ranks read this copy through redis::CollectionRows, so the same code works
+// for both encodings.
 class DecodedRows {
  public:
   enum class Order : uint8_t { kByMember, kByScore };

@@ -92,7 +92,7 @@ void Members::erase(std::string_view member, std::string_view score) {
   --count;
 }
 
-Pattern::Pattern(Call& call, std::string_view text) : call_(&call), bytes_(text.size()) {
+GlobPattern::GlobPattern(Call& call, std::string_view text) : call_(&call), bytes_(text.size()) {
   if (text != "*") {
     glob_ = Glob::compile(text);
     Call::require(glob_.has_value(), kPatternTooLong);
@@ -100,7 +100,7 @@ Pattern::Pattern(Call& call, std::string_view text) : call_(&call), bytes_(text.
   }
 }
 
-bool Pattern::matches(std::string_view name) const {
+bool GlobPattern::matches(std::string_view name) const {
   call_->maybe_yield(steps_to_match(bytes_, name.size()));
   return !glob_.has_value() || glob_->matches(name);
 }
@@ -116,14 +116,14 @@ uint64_t scan_cursor(const Call& call, size_t at) {
 }
 
 ScanOptions scan_options(Call& call, size_t at, bool has_type) {
-  ScanOptions options{Pattern(call, "*")};
+  ScanOptions options{GlobPattern(call, "*")};
   for (; at < call.size(); at += 2) {
     if (call.is(at, "count")) {
       const int64_t count = call.integer(at + 1);
       Call::require(count > 0, kSyntaxError);
       options.count = static_cast<uint64_t>(count);
     } else if (call.is(at, "match")) {
-      options.pattern = Pattern(call, call[at + 1]);
+      options.pattern = GlobPattern(call, call[at + 1]);
     } else if (call.command.name == "hscan" && call.is(at, "novalues")) {
       --at;  // this option has no value
     } else {
@@ -136,7 +136,8 @@ ScanOptions scan_options(Call& call, size_t at, bool has_type) {
 
 bool is_packed(Collection& collection) {
   bool fits = collection.count <= kPackedCountMax;
-  for (Rows::Cursor at = collection.rows(kMemberTag).first(); fits && at.valid(); at.next()) {
+  for (CollectionRows::Cursor at = collection.rows(kMemberTag).first(); fits && at.valid();
+       at.next()) {
     fits = std::max(member_of(at.name()).size(), at.value().size()) <= kPackedBytesMax;
   }
   return fits;
@@ -147,20 +148,20 @@ void scan_members(Call& call, Collection& collection, const WriteScanned& write)
   const ScanOptions options = scan_options(call, collection.found() ? 3 : call.size(), false);
   const bool is_set = call.command.name == "sscan";  // Redis 7.0 never stores a set as a listpack
   const uint64_t max = !is_set && is_packed(collection) ? kPackedCountMax : options.count;
-  const Rows rows = collection.rows(kMemberTag);
+  const CollectionRows rows = collection.rows(kMemberTag);
   std::string begin;
   append_big_endian(cursor, begin, sizeof(uint32_t));
   // The reply begins with the next cursor, so find the end of the page first. The cursor is a
   // member's hash, so a page must not end between two members with the same hash.
   const uint64_t first = rows.rank(begin);
-  const Rows::Cursor last = rows.at_rank(first + std::min(max, collection.count + 1) - 1);
+  const CollectionRows::Cursor last = rows.at_rank(first + std::min(max, collection.count + 1) - 1);
   const bool has_more = last.valid() && first + max < collection.count;
   const uint64_t end = has_more ? read_big_endian(last.name(), sizeof(uint32_t)) + 1 : 1ull << 32;
   call.reply.array(2);
   call.reply.bulk(std::to_string(static_cast<uint32_t>(end)));
-  const Reply::Mark mark = call.reply.mark();
+  const Reply::Savepoint mark = call.reply.mark();
   size_t count = 0;
-  for (Rows::Cursor at = rows.at_rank(first);
+  for (CollectionRows::Cursor at = rows.at_rank(first);
        at.valid() && read_big_endian(at.name(), sizeof(uint32_t)) < end; at.next()) {
     if (options.pattern.matches(member_of(at.name()))) {
       count += write(member_of(at.name()), at.value());

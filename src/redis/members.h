@@ -45,8 +45,8 @@ class Members : public Collection {
   // REQUIRES: the member has this score.
   void erase(std::string_view member, std::string_view score);
 
-  const Rows members = rows(kMemberTag);
-  const Rows order = rows(kOrderTag);
+  const CollectionRows members = rows(kMemberTag);
+  const CollectionRows order = rows(kOrderTag);
 
  private:
   void put_rows(std::string_view member, std::string_view score) const;
@@ -55,14 +55,15 @@ class Members : public Collection {
   [[nodiscard]] compact::Iterator scan() const;
 };
 
-// A client's glob pattern. Compiling and matching count against the command's work limit (Budget).
-class Pattern {
+// A client's glob pattern. Compiling and matching count against the command's work limit
+// (WorkBudget).
+class GlobPattern {
  public:
-  Pattern(Call& call, std::string_view text);
+  GlobPattern(Call& call, std::string_view text);
   [[nodiscard]] bool matches(std::string_view name) const;
 
   // These return the cost of compiling a pattern and of matching a name against it. `bytes` is the
-  // pattern's length. The unit is the "step", in which Budget limits the work of a command.
+  // pattern's length. The unit is the "step", in which WorkBudget limits the work of a command.
   [[nodiscard]] static uint64_t steps_to_compile(size_t bytes) { return 4 * bytes; }
   [[nodiscard]] static uint64_t steps_to_match(size_t bytes, size_t name_bytes) {
     return name_bytes * (1 + bytes / 64) / 32;
@@ -77,7 +78,7 @@ class Pattern {
 // Parses the scan cursor at this argument position.
 [[nodiscard]] uint64_t scan_cursor(const Call& call, size_t at);
 struct ScanOptions {
-  Pattern pattern;
+  GlobPattern pattern;
   uint64_t count = 10;
   std::optional<std::string_view> type = {};
 };

@@ -12,7 +12,7 @@
 namespace quorate::redis {
 namespace {
 
-std::string subscriptions_prefix(const View& view, Subscription kind) {
+std::string subscriptions_prefix(const StoreView& view, Subscription kind) {
   return meta_rows_prefix(view.keyspace()) + static_cast<char>(MetaRows::kSubscriptions) +
          static_cast<char>(kind);
 }
@@ -20,7 +20,7 @@ std::string subscriptions_prefix(const View& view, Subscription kind) {
 // Calls visit(channel or pattern, count) for each subscription to `name`, or for all subscriptions
 // if no name is given.
 template <class Visit>
-void each_subscription(const View& view, Subscription kind, const std::string_view* name,
+void each_subscription(const StoreView& view, Subscription kind, const std::string_view* name,
                        Visit&& visit) {
   std::string prefix = subscriptions_prefix(view, kind);
   const size_t begin = prefix.size();
@@ -33,7 +33,7 @@ void each_subscription(const View& view, Subscription kind, const std::string_vi
   }
 }
 
-uint64_t count_subscribers(const View& view, Subscription kind, std::string_view channel) {
+uint64_t count_subscribers(const StoreView& view, Subscription kind, std::string_view channel) {
   uint64_t sum = 0;
   each_subscription(view, kind, &channel, [&](std::string_view, uint64_t count) { sum += count; });
   return sum;
@@ -44,7 +44,7 @@ uint64_t count_subscribers(const View& view, Subscription kind, std::string_view
 // cannot pause. So it only compares the literal prefixes of a few patterns, and returns true if it
 // is not sure. A false positive is harmless: each node matches a message again before it delivers
 // it.
-bool may_have_receivers(const View& view, std::string_view channel) {
+bool may_have_receivers(const StoreView& view, std::string_view channel) {
   constexpr size_t kPatternsMax = 32;
   const std::string prefix = subscriptions_prefix(view, Subscription::kPattern);
   size_t count = 0;
@@ -60,21 +60,21 @@ bool may_have_receivers(const View& view, std::string_view channel) {
 
 // Counts channel and pattern subscribers.
 uint64_t count_receivers(Call& call, std::string_view channel) {
-  const View& view = call.session.view;
+  const StoreView& view = call.session.view;
   call.maybe_yield(2 * kSeekSteps + channel.size() / 32);
   uint64_t sum = count_subscribers(view, Subscription::kChannel, channel);
-  each_subscription(view, Subscription::kPattern, nullptr,
-                    [&](std::string_view pattern, uint64_t count) {
-                      call.maybe_yield(2 + pattern.size() / 32);
-                      if (channel.starts_with(literal_prefix(pattern))) {
-                        call.maybe_yield(Pattern::steps_to_compile(pattern.size()) +
-                                         Pattern::steps_to_match(pattern.size(), channel.size()));
-                        const std::optional<Glob> glob = Glob::compile(pattern);
-                        if (glob.has_value() && glob->matches(channel)) {
-                          sum += count;
-                        }
-                      }
-                    });
+  each_subscription(
+      view, Subscription::kPattern, nullptr, [&](std::string_view pattern, uint64_t count) {
+        call.maybe_yield(2 + pattern.size() / 32);
+        if (channel.starts_with(literal_prefix(pattern))) {
+          call.maybe_yield(GlobPattern::steps_to_compile(pattern.size()) +
+                           GlobPattern::steps_to_match(pattern.size(), channel.size()));
+          const std::optional<Glob> glob = Glob::compile(pattern);
+          if (glob.has_value() && glob->matches(channel)) {
+            sum += count;
+          }
+        }
+      });
   return sum;
 }
 
@@ -85,7 +85,7 @@ void check_channel(std::string_view channel) {
 
 template <bool kIsSharded>
 void publish(Call& call) {
-  const View& view = call.session.view;
+  const StoreView& view = call.session.view;
   check_channel(call[1]);
   Call::require(call[2].size() <= limits::kValueBytesMax, "TOOLARGE a message has at most 8 MiB");
   const uint64_t receivers = kIsSharded ? count_subscribers(view, Subscription::kShard, call[1])
@@ -100,8 +100,8 @@ template <Subscription kKind>
 void list_channels(Call& call) {
   Call::require(call.size() <= 3, "ERR unknown subcommand or wrong number of arguments for '" +
                                       std::string(call[1]) + "'. Try PUBSUB HELP.");
-  const Pattern pattern(call, call.size() == 3 ? call[2] : "*");
-  const Reply::Mark mark = call.reply.mark();
+  const GlobPattern pattern(call, call.size() == 3 ? call[2] : "*");
+  const Reply::Savepoint mark = call.reply.mark();
   std::optional<std::string_view> last;
   size_t count = 0;
   each_subscription(call.session.view, kKind, nullptr, [&](std::string_view channel, uint64_t) {
@@ -146,7 +146,7 @@ void set_subscribers(Call& call) {
   Call::require(read_whole(call[1], listener) && read_whole(call[4], count), kNotAnInteger);
   Call::require(call[2] == "c" || call[2] == "p" || call[2] == "s", kSyntaxError);
   check_channel(call[3]);
-  const Rows rows(call, MetaRows::kSubscriptions, call[2]);
+  const CollectionRows rows(call, MetaRows::kSubscriptions, call[2]);
   std::string name;
   Writer(name).bytes(call[3]);
   append_big_endian(listener, name);
@@ -228,7 +228,7 @@ uint64_t listener_of(std::string_view table_key) {
   return read_big_endian(table_key.substr(table_key.size() - sizeof(uint64_t)));
 }
 
-std::string_view setting_of(const View& view, std::string_view name) {
+std::string_view setting_of(const StoreView& view, std::string_view name) {
   std::string key = meta_rows_prefix(view.keyspace()) + static_cast<char>(MetaRows::kSettings);
   return view.table().find(key.append(name)).value_or("");
 }

@@ -30,10 +30,10 @@ inline constexpr std::string_view kNotifySetting = "notify-keyspace-events";
 inline constexpr std::string_view kPopsSetting = "pops";
 inline constexpr std::string_view kPolicySetting = "maxmemory-policy";
 // Returns the value of a setting, or an empty string if it was never set.
-[[nodiscard]] std::string_view setting_of(const View& view, std::string_view name);
+[[nodiscard]] std::string_view setting_of(const StoreView& view, std::string_view name);
 
 // Publishes the keyspace notifications for an event, if notify-keyspace-events enables them. Calls
-// `charge` with the work done, so that it counts towards the command's work limit (Budget).
+// `charge` with the work done, so that it counts towards the command's work limit (WorkBudget).
 void notify(Store& store, Event event, std::string_view name, Address at,
             const std::function<void(uint64_t steps)>& charge);
 // Each subscription is stored as a row whose key ends with the id of the subscribed node process

@@ -146,16 +146,16 @@ class Recorder final : private state::AnswerSink {
       flags |= row == nullptr ? 0 : row->flags;
       name = commands.size() == 1 ? "," + full_name(words) : "";
     }
-    using Kind = kv::Run::Kind;
+    using Kind = kv::RedisBatch::Kind;
     const std::string pop_id = std::to_string(line_);
     std::string body;
-    kv::encode(kv::Run{.is_speculative = (flags & kSpeculative) != 0,
-                       .kind = commands.size() > 1        ? Kind::kAtomic
-                               : (flags & kBlocking) != 0 ? Kind::kBlocking
-                                                          : Kind::kPipeline,
-                       .commands = bytes,
-                       .pop_id = pop_id,
-                       .level = level_},
+    kv::encode(kv::RedisBatch{.is_speculative = (flags & kSpeculative) != 0,
+                              .kind = commands.size() > 1        ? Kind::kAtomic
+                                      : (flags & kBlocking) != 0 ? Kind::kBlocking
+                                                                 : Kind::kPipeline,
+                              .commands = bytes,
+                              .pop_id = pop_id,
+                              .level = level_},
                body);
     propose(body, name);
   }
@@ -166,7 +166,7 @@ class Recorder final : private state::AnswerSink {
                                 .body = body,
                                 .level = level_};
     state::SpeculationResult result;
-    if (machine_.effort_of(command.service, body) == state::Effort::kSpeculative) {
+    if (machine_.effort_of(command.service, body) == state::ExecutionMode::kSpeculative) {
       machine_.speculate(command, {Stamp::from_millis(millis_), index_.next()}, result);
       machine_.end_speculation(nullptr);
       command.body = result.command;
@@ -202,10 +202,10 @@ class Recorder final : private state::AnswerSink {
 
   void on_answer(size_t, const Status&, std::string_view bytes) override {
     const kv::Answer answer = kv::decode_answer(bytes);
-    const auto* const ran = std::get_if<kv::Ran>(&answer);
+    const auto* const ran = std::get_if<kv::BatchResult>(&answer);
     replies_ = ran == nullptr ? "-" : ran->replies;
     if (replies_.starts_with('$')) {
-      last_string_ = Rig::shown(replies_);
+      last_string_ = Harness::shown(replies_);
     }
   }
 
@@ -300,21 +300,21 @@ std::string halt_at(const kv::Command& command) {
 }
 
 TEST(levels, a_replica_halts_at_a_command_or_level_that_it_does_not_know) {
-  using Kind = kv::Run::Kind;
+  using Kind = kv::RedisBatch::Kind;
   const std::string known = "\3\3set\1k\1v";
   const std::string unknown = known + "\2\6future\1k";
   const std::string why =
       "this release does not know one of its commands: there is no Redis command ";
   for (const Kind kind : {Kind::kPipeline, Kind::kAtomic, Kind::kBlocking, Kind::kEffects}) {
-    EXPECT_EQ(halt_at(kv::Run{.kind = kind, .commands = unknown}),
+    EXPECT_EQ(halt_at(kv::RedisBatch{.kind = kind, .commands = unknown}),
               why + "'future' at format level 1");
   }
-  EXPECT_EQ(halt_at(kv::Run{.kind = Kind::kAtomic, .commands = known, .otherwise = unknown}),
+  EXPECT_EQ(halt_at(kv::RedisBatch{.kind = Kind::kAtomic, .commands = known, .otherwise = unknown}),
             why + "'future' at format level 1");
-  EXPECT_EQ(
-      halt_at(kv::Fenced{{verb::DomainId(), "l", Token(1)}, kv::Run{.commands = "\2\6xgroup\1x"}}),
-      why + "'xgroup x' at format level 1");
-  const kv::Run newer{.commands = known, .level = state::kFormatLevel + 1};
+  EXPECT_EQ(halt_at(kv::Fenced{{verb::DomainId(), "l", Token(1)},
+                               kv::RedisBatch{.commands = "\2\6xgroup\1x"}}),
+            why + "'xgroup x' at format level 1");
+  const kv::RedisBatch newer{.commands = known, .level = state::kFormatLevel + 1};
   EXPECT_NE(halt_at(newer).find("of format level"), std::string::npos);
   std::string body;
   EXPECT_EQ(kv::encode(newer, body), newer.level) << "the log entry gets this level";
@@ -322,7 +322,7 @@ TEST(levels, a_replica_halts_at_a_command_or_level_that_it_does_not_know) {
 
 TEST(levels, the_error_for_an_inactive_command_or_option_names_the_finalize_command) {
   const auto of_options = [](Arguments words) -> uint8_t { return words.size() > 1 ? 8 : 0; };
-  const Command row{"new", -1, kWrite, kNoKey, "", "", Level(7).with(of_options), ""};
+  const Command row{"new", -1, kWrite, kNoKey, "", "", FormatLevel(7).with(of_options), ""};
   const std::string_view words[] = {"new", "option"};
   const std::string advice =
       ", which is not active yet; upgrade all nodes, then run 'quorate cluster upgrade finalize'";

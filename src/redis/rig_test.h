@@ -16,7 +16,7 @@
 
 namespace quorate::redis {
 
-class Rig {
+class Harness {
  public:
   // Returns the reply in RESP.
   std::string run(const std::vector<std::string>& given) {
@@ -26,21 +26,21 @@ class Rig {
     std::string commands;
     append_command(words, commands);
     std::string body;
-    kv::encode(
-        kv::Command(kv::Run{.is_speculative = row != nullptr && (row->flags & kSpeculative) != 0,
-                            .kind = kv::Run::Kind::kBlocking,
-                            .db = db,
-                            .is_resp3 = is_resp3,
-                            .seed = index_.value() << 20,
-                            .commands = commands,
-                            .access = access,
-                            .growth = growth,
-                            .pop_id = pop_id,
-                            .level = state::kFormatLevel}),
-        body);
+    kv::encode(kv::Command(kv::RedisBatch{
+                   .is_speculative = row != nullptr && (row->flags & kSpeculative) != 0,
+                   .kind = kv::RedisBatch::Kind::kBlocking,
+                   .db = db,
+                   .is_resp3 = is_resp3,
+                   .seed = index_.value() << 20,
+                   .commands = commands,
+                   .access = access,
+                   .growth = growth,
+                   .pop_id = pop_id,
+                   .level = state::kFormatLevel}),
+               body);
     const uint64_t digest = leader.digest();
     const state::ApplyContext context{.at = now, .index = ++index_, .yielder = yielder};
-    if (leader.effort_of(body) == state::Effort::kSpeculative) {
+    if (leader.effort_of(body) == state::ExecutionMode::kSpeculative) {
       state::SpeculationResult result;
       leader.begin_speculation();
       leader.speculate(body, context, result);
@@ -48,7 +48,7 @@ class Rig {
       EXPECT_EQ(leader.digest(), digest);
       body = result.command;
     }
-    last = std::get<kv::Ran>(kv::decode_answer(apply(body)));
+    last = std::get<kv::BatchResult>(kv::decode_answer(apply(body)));
     db = last.db;
     const bool is_script = row != nullptr && (row->flags & kSpeculative) != 0;
     EXPECT_TRUE(!last.replies.starts_with('-') || is_script || leader.digest() == digest);
@@ -82,7 +82,7 @@ class Rig {
   }
   static std::string shown(std::string_view reply) {
     std::string text;
-    for (Part part; take_part(reply, part);) {
+    for (ReplyElement part; take_part(reply, part);) {
       text.append(text.empty() ? "" : " ").append(part.kind == '$' ? 0 : 1, part.kind);
       text.append(part.text);
     }
@@ -95,10 +95,10 @@ class Rig {
   bool is_resp3 = false;
   bool checks_invariants = true;  // the check visits every row
   Access access;
-  kv::Run::Growth growth = kv::Run::Growth::kAny;
+  kv::RedisBatch::GrowthPolicy growth = kv::RedisBatch::GrowthPolicy::kAny;
   std::string pop_id;
   state::Yielder* yielder = nullptr;  // used for speculative execution
-  kv::Ran last;
+  kv::BatchResult last;
 
  private:
   state::HostedMachine<kv::State> replica_;

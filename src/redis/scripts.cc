@@ -77,15 +77,15 @@ std::string eight_bytes(uint64_t number) {
 // Updates the total size of the stored scripts or functions, which is kept in the row named "b".
 // Returns the new total.
 uint64_t account(Call& call, MetaRows meta_rows, uint64_t added, uint64_t removed) {
-  const Rows rows(call, meta_rows);
+  const CollectionRows rows(call, meta_rows);
   const uint64_t sum = read_big_endian(rows.find("b").value_or("")) + added - removed;
   rows.put("b", eight_bytes(sum));
   return sum;
 }
 
 void clear_meta_rows(Call& call, MetaRows meta_rows) {
-  const Rows rows(call, meta_rows);
-  for (Rows::Cursor at = rows.first(); at.valid(); at.next()) {
+  const CollectionRows rows(call, meta_rows);
+  for (CollectionRows::Cursor at = rows.first(); at.valid(); at.next()) {
     rows.erase(at.name());
   }
 }
@@ -186,7 +186,8 @@ void run_invocation(Call& call, Interpreter::Invocation invocation, std::optiona
 // runs, and clients send it again when EVALSHA fails.
 bool may_cache(Call& call, std::string_view source) {
   return call.session.access.may(rights::kWrite, {}) ||
-         read_big_endian(Rows(call, MetaRows::kScripts).find("b").value_or("")) + source.size() <=
+         read_big_endian(CollectionRows(call, MetaRows::kScripts).find("b").value_or("")) +
+                 source.size() <=
              kUserBytesMax;
 }
 
@@ -195,7 +196,8 @@ void eval(Call& call) {
   const std::string hash = interpreter_of(call).hash_of(call[1]);
   invocation.source = {hash, call[1]};
   const std::optional<uint8_t> flags = take_flags(invocation.source.code);
-  if (!Rows(call, MetaRows::kScripts, "s").find(hash).has_value() && may_cache(call, call[1])) {
+  if (!CollectionRows(call, MetaRows::kScripts, "s").find(hash).has_value() &&
+      may_cache(call, call[1])) {
     interpreter_of(call).compile(call, invocation.source);
     change(call, {"_script", hash, call[1], "eval"});
     call.session.limit = {};  // the script runs even if there is no room to cache it
@@ -209,7 +211,8 @@ void evalsha(Call& call) {
   std::array<char, kHashDigits> digits;
   std::transform(call[1].begin(), call[1].end(), digits.begin(), lower_case_of);
   const std::string_view hash(digits.data(), digits.size());
-  const std::optional<std::string_view> row = Rows(call, MetaRows::kScripts, "s").find(hash);
+  const std::optional<std::string_view> row =
+      CollectionRows(call, MetaRows::kScripts, "s").find(hash);
   Call::require(row.has_value(), kNoSuchScript);
   invocation.source = {hash, row->substr(kAgeBytes)};
   const std::optional<uint8_t> flags = take_flags(invocation.source.code);
@@ -223,11 +226,11 @@ void find_script_keys(Arguments arguments, KeyUses& uses) {
 // ---- scripts ------------------------------------------------------------------------------------
 
 void erase_script(Call& call, const std::string& hash) {
-  const Rows sources(call, MetaRows::kScripts, "s");
+  const CollectionRows sources(call, MetaRows::kScripts, "s");
   if (const std::optional<std::string_view> row = sources.find(hash)) {
     const std::string age(row->substr(0, kAgeBytes));
     account(call, MetaRows::kScripts, 0, row->size() + kMetaRowBytes);
-    Rows(call, MetaRows::kScripts, "a").erase(age);
+    CollectionRows(call, MetaRows::kScripts, "a").erase(age);
     sources.erase(hash);
   }
 }
@@ -237,10 +240,10 @@ void erase_script(Call& call, const std::string& hash) {
 void put_script(Call& call) {
   Call::require(call[1].size() == kHashDigits, kSyntaxError);
   erase_script(call, std::string(call[1]));
-  const Rows ages(call, MetaRows::kScripts, "a");
+  const CollectionRows ages(call, MetaRows::kScripts, "a");
   const uint64_t bytes = kAgeBytes + call[2].size() + kMetaRowBytes;
   if (call.size() > 4) {
-    const Rows users(call, MetaRows::kScripts, "u");
+    const CollectionRows users(call, MetaRows::kScripts, "u");
     const uint64_t sum = read_big_endian(users.find(call[4]).value_or("")) + bytes;
     Call::require(sum <= kUserBytesMax,
                   "OOM a user who may not write all keys can load at most 8 MiB of scripts");
@@ -248,24 +251,25 @@ void put_script(Call& call) {
   }
   // Make room for the new script by evicting scripts that EVAL has cached, oldest first.
   for (uint64_t added = bytes; account(call, MetaRows::kScripts, added, 0) > kMetaRowsBytesMax;) {
-    const Rows::Cursor oldest = ages.first();
+    const CollectionRows::Cursor oldest = ages.first();
     Call::require(oldest.valid(), kMetaRowsAreFull);
     erase_script(call, std::string(oldest.value()));
     added = 0;
   }
   std::string row = eight_bytes(0);
   if (call.is(3, "eval")) {
-    const Rows::Cursor newest = ages.last();
+    const CollectionRows::Cursor newest = ages.last();
     row = eight_bytes(newest.valid() ? read_big_endian(newest.name()) + 1 : 1);
     ages.put(row, call[1]);
   }
-  Rows(call, MetaRows::kScripts, "s").put(call[1], row.append(call[2]));
+  CollectionRows(call, MetaRows::kScripts, "s").put(call[1], row.append(call[2]));
   call.reply.ok();
 }
 
 void load_script(Call& call) {
   const std::string hash = interpreter_of(call).hash_of(call[2]);
-  const std::optional<std::string_view> row = Rows(call, MetaRows::kScripts, "s").find(hash);
+  const std::optional<std::string_view> row =
+      CollectionRows(call, MetaRows::kScripts, "s").find(hash);
   if (!row.has_value() || read_big_endian(*row) != 0) {
     std::string_view code = call[2];
     take_flags(code);
@@ -282,7 +286,7 @@ void load_script(Call& call) {
 // SCRIPT EXISTS. If the keyspace has several partitions, only scripts from SCRIPT LOAD are
 // reported. EVAL stores a script in just one partition, so EVALSHA could fail in the others.
 void have_scripts(Call& call) {
-  const Rows sources(call, MetaRows::kScripts, "s");
+  const CollectionRows sources(call, MetaRows::kScripts, "s");
   call.reply.array(call.size() - 2);
   for (const std::string_view hash : call.arguments.subspan(2)) {
     const auto row = sources.find(lower_case(hash.substr(0, kHashDigits + 1)));
@@ -298,7 +302,7 @@ void kill_nothing(Call&) { Call::fail("NOTBUSY No scripts in execution right now
 // The argument positions of the internal command that stores a library:
 //   _library name hash source [function flags description]...
 // `flags` is one byte. `description` is "+" followed by the text, or "" if the function has none.
-enum LibraryWord : size_t { kLibraryName = 1, kLibraryHash, kLibrarySource, kFirstFunction };
+enum LibraryArgument : size_t { kLibraryName = 1, kLibraryHash, kLibrarySource, kFirstFunction };
 constexpr size_t kWordsPerFunction = 3;
 
 Texts words_of_library(std::string_view row) {
@@ -310,14 +314,14 @@ Texts words_of_library(std::string_view row) {
 }
 
 bool erase_library(Call& call, std::string_view name) {
-  const Rows libraries(call, MetaRows::kFunctions, "l");
+  const CollectionRows libraries(call, MetaRows::kFunctions, "l");
   const std::string row(libraries.find(name).value_or(""));
   if (row.empty()) {
     return false;
   }
   const Texts words = words_of_library(row);
   for (size_t at = kFirstFunction; at < words.size(); at += kWordsPerFunction) {
-    Rows(call, MetaRows::kFunctions, "f").erase(lower_case(words[at]));
+    CollectionRows(call, MetaRows::kFunctions, "f").erase(lower_case(words[at]));
   }
   account(call, MetaRows::kFunctions, 0, row.size() + words.size() * kMetaRowBytes);
   return libraries.erase(name);
@@ -337,7 +341,7 @@ void put_library(Call& call) {
   erase_library(call, call[kLibraryName]);
   std::string row;
   append_command(call.arguments, row);
-  Rows(call, MetaRows::kFunctions, "l").put(call[kLibraryName], row);
+  CollectionRows(call, MetaRows::kFunctions, "l").put(call[kLibraryName], row);
   Call::require(account(call, MetaRows::kFunctions, row.size() + call.size() * kMetaRowBytes, 0) <=
                     kMetaRowsBytesMax,
                 kMetaRowsAreFull);
@@ -348,7 +352,7 @@ void put_library(Call& call) {
     Call::require(call[at + 1].size() == 1, kSyntaxError);
     row = call[at + 1];
     Writer(row).bytes(call[at]);
-    if (!Rows(call, MetaRows::kFunctions, "f")
+    if (!CollectionRows(call, MetaRows::kFunctions, "f")
              .put(lower_case(call[at]), row.append(call[kLibraryName]))) {
       Call::fail("ERR Function " + std::string(call[at]) + " already exists");
     }
@@ -385,7 +389,7 @@ std::string_view add_library(Call& call, std::string_view source, bool replaces,
                              const std::string& quote) {
   std::string_view code = source;
   const std::string_view name = take_library_name(code);
-  if (!replaces && Rows(call, MetaRows::kFunctions, "l").find(name).has_value()) {
+  if (!replaces && CollectionRows(call, MetaRows::kFunctions, "l").find(name).has_value()) {
     Call::fail("ERR Library " + quote + std::string(name) + quote + " already exists");
   }
   const std::string hash = interpreter_of(call).hash_of(source);
@@ -417,13 +421,13 @@ void delete_library(Call& call) {
 }
 
 void fcall(Call& call) {
-  const auto row = Rows(call, MetaRows::kFunctions, "f").find(lower_case(call[1]));
+  const auto row = CollectionRows(call, MetaRows::kFunctions, "f").find(lower_case(call[1]));
   Call::require(row.has_value(), "ERR Function not found");
   Interpreter::Invocation invocation = invocation_of(call, "ERR Bad number of keys provided");
   Reader reader(row->substr(1));
   const std::string function(reader.bytes());
   const Texts words =
-      words_of_library(Rows(call, MetaRows::kFunctions, "l").find(reader.rest()).value());
+      words_of_library(CollectionRows(call, MetaRows::kFunctions, "l").find(reader.rest()).value());
   invocation.function = function;
   invocation.source = {words[kLibraryHash], words[kLibrarySource]};
   take_shebang(invocation.source.code, kSyntaxError);
@@ -463,7 +467,7 @@ void describe_library(const Texts& words, bool with_code, Reply& reply) {
 
 void list_libraries(Call& call) {
   bool with_code = false;
-  std::optional<Pattern> pattern;
+  std::optional<GlobPattern> pattern;
   for (size_t at = 2; at < call.size(); ++at) {
     if (!with_code && call.is(at, "withcode")) {
       with_code = true;
@@ -474,9 +478,10 @@ void list_libraries(Call& call) {
       Call::fail("ERR Unknown argument " + std::string(call[at].substr(0, kShebangBytesMax)));
     }
   }
-  const Reply::Mark mark = call.reply.mark();
+  const Reply::Savepoint mark = call.reply.mark();
   size_t count = 0;
-  for (Rows::Cursor at = Rows(call, MetaRows::kFunctions, "l").first(); at.valid(); at.next()) {
+  for (CollectionRows::Cursor at = CollectionRows(call, MetaRows::kFunctions, "l").first();
+       at.valid(); at.next()) {
     if (!pattern.has_value() || pattern->matches(lower_case(at.name()))) {
       describe_library(words_of_library(at.value()), with_code, call.reply);
       ++count;
@@ -493,15 +498,16 @@ void count_functions(Call& call) {
   call.reply.map(1);
   call.reply.bulk("LUA");
   call.reply.map(2);
-  call.reply.field("libraries_count", Rows(call, MetaRows::kFunctions, "l").size());
-  call.reply.field("functions_count", Rows(call, MetaRows::kFunctions, "f").size());
+  call.reply.field("libraries_count", CollectionRows(call, MetaRows::kFunctions, "l").size());
+  call.reply.field("functions_count", CollectionRows(call, MetaRows::kFunctions, "f").size());
 }
 
 // FUNCTION DUMP. The payload is the CRC32C of the rest as a u64, followed by the source of each
 // library with its length. This is not the format of Redis.
 void dump_libraries(Call& call) {
   std::string sources;
-  for (Rows::Cursor at = Rows(call, MetaRows::kFunctions, "l").first(); at.valid(); at.next()) {
+  for (CollectionRows::Cursor at = CollectionRows(call, MetaRows::kFunctions, "l").first();
+       at.valid(); at.next()) {
     Writer(sources).bytes(words_of_library(at.value())[kLibrarySource]);
   }
   call.reply.bulk(eight_bytes(crc32c(sources)) + sources);

@@ -73,13 +73,13 @@ void put_setting(Call& call) {
     value = one_of(call, {"volatile-lru", "volatile-lfu", "volatile-random", "volatile-ttl",
                           "allkeys-lru", "allkeys-lfu", "allkeys-random", "noeviction"});
   }
-  Rows(call, MetaRows::kSettings).put(call[1], value);
+  CollectionRows(call, MetaRows::kSettings).put(call[1], value);
   call.reply.ok();
 }
 
 // The internal command `_get name`, which returns a setting of the keyspace.
 void get_setting(Call& call) {
-  call.reply.bulk(Rows(call, MetaRows::kSettings).find(call[1]).value_or(""));
+  call.reply.bulk(CollectionRows(call, MetaRows::kSettings).find(call[1]).value_or(""));
 }
 
 constexpr uint32_t kAlways = kFast | kLoading | kStale;

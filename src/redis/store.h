@@ -40,15 +40,15 @@ inline constexpr std::array<std::string_view, 6> kTypeNames = {"string", "list",
 using Db = uint8_t;
 inline constexpr Db kDatabases = 16;
 
-struct Head {
+struct CollectionHeader {
   uint64_t id = 0;
   uint64_t count = 0;  // the number of elements
   uint64_t bytes = 0;
   std::string_view fields = {};
 };
 // Parses the value that is stored under a collection's key. Returns false if it is malformed.
-[[nodiscard]] bool parse_head(std::string_view value, Head& head);
-void append_head(const Head& head, std::string& out);
+[[nodiscard]] bool parse_head(std::string_view value, CollectionHeader& head);
+void append_head(const CollectionHeader& head, std::string& out);
 
 enum class MetaRows : char {
   kSettings = 'c',
@@ -67,7 +67,7 @@ struct Key {
   Type type = Type::kString;
   std::string_view value = {};  // valid until the next change, or the next key that is looked up
   Stamp expires = Stamp::never();
-  // View::find() sets the next six fields, and Store::put() ignores them.
+  // StoreView::find() sets the next six fields, and Store::put() ignores them.
   uint64_t version = 0;   // the number of changes since the key was created
   uint64_t created = 0;   // the revision at which the key was created
   uint64_t modified = 0;  // the revision of the last change
@@ -89,9 +89,9 @@ struct Address {
   std::string_view key;
 };
 
-class View {
+class StoreView {
  public:
-  virtual ~View() = default;
+  virtual ~StoreView() = default;
   // Looks up a key. Unless `with_value` is true, the value of a string may be left out.
   [[nodiscard]] virtual Key find(Address at, bool with_value) const = 0;
   [[nodiscard]] virtual const state::Table& table() const = 0;
@@ -110,8 +110,9 @@ class View {
   [[nodiscard]] virtual uint8_t frequency_of(Address) const { return 0; }
 };
 
-// Extends View with write operations. Strings passed to these operations may point into table().
-class Store : public View {
+// Extends StoreView with write operations. Strings passed to these operations may point into
+// table().
+class Store : public StoreView {
  public:
   // Creates or replaces a key. If this overwrites a collection with anything but an update of that
   // same collection, its elements are removed. Fails if the value violates a unique index.
@@ -124,9 +125,9 @@ class Store : public View {
   virtual void expire(Address at, Stamp expires) = 0;
   // Writes a row: a collection element or a metadata record. `place` is its position in table().
   // REQUIRES: the table has not changed since `place` was obtained.
-  virtual void put_row(const state::Table::Place& place, std::string_view value) = 0;
+  virtual void put_row(const state::Table::LookupHint& place, std::string_view value) = 0;
   // REQUIRES: the row exists.
-  virtual void erase_row(const state::Table::Place& place) = 0;
+  virtual void erase_row(const state::Table::LookupHint& place) = 0;
   // Publishes a message to the subscribers on all nodes.
   virtual void emit(std::string_view channel, std::string_view message, bool is_sharded) = 0;
   // Keeps a blocking pop from losing elements. `command` is an encoded command that puts the popped
@@ -147,11 +148,11 @@ class Store : public View {
   // The work and memory that writes have consumed, to be charged to the command's budget. The cost
   // includes the store's own writes, such as updating indexes and removing expired keys. All
   // replicas compute the same cost.
-  struct Cost {
+  struct WriteCost {
     uint64_t steps = 0;         // since the last call, or the last begin() or undo()
     uint64_t memory_bytes = 0;  // undo records and growth since the outermost begin()
   };
-  [[nodiscard]] virtual Cost collect_cost() = 0;
+  [[nodiscard]] virtual WriteCost collect_cost() = 0;
 };
 
 }  // namespace quorate::redis

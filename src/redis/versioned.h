@@ -60,7 +60,7 @@ struct Ttl {
 // The options that follow the fixed arguments of a command.
 struct KvOptions {
   // The options that a command accepts. Any other word is a syntax error.
-  enum Accepted : uint32_t {
+  enum AcceptedOptions : uint32_t {
     kTtl = 1u << 0,        // EX seconds, PX milliseconds, EXAT seconds, PXAT milliseconds, KEEPTTL
     kIfAbsent = 1u << 1,   // NX
     kIfMatches = 1u << 2,  // XX, IFVERSION n, IFREVISION n, IFVALUE value

@@ -62,7 +62,7 @@ void run_acl_genpass(Client&, Arguments arguments, Reply& reply) {
 
 // Calls `done` with all users, or replies with an error. Without access control, the only user is
 // "default", which has all rights.
-void read_users(const Place& place, OnUsers done, Users users = {}) {
+void read_users(const ReplyTarget& place, OnUsers done, Users users = {}) {
   Context& context = place.client().context();
   if (context.gate == nullptr) {
     users.emplace_back().name = listener::Credentials::kDefaultUser;
@@ -73,7 +73,7 @@ void read_users(const Place& place, OnUsers done, Users users = {}) {
                                    users.empty() ? "" : users.back().name, kUsersAtOnce};
   context.meta.query(query, {},
                      [place, users = std::move(users), done = std::move(done)](
-                         const meta::Answer& answer, const state::Origin&) mutable {
+                         const meta::Answer& answer, const state::AnswerOrigin&) mutable {
                        if (!answer.ok()) {
                          return place.fail(answer.status());
                        }
@@ -142,8 +142,8 @@ AclRules rules_in(const meta::Principal& user, const std::string& keyspace) {
 }
 
 template <bool kWithRules>
-void start_acl_list(Client& client, Arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_acl_list(Client& client, Arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   read_users(place, [place](const Users& users) {
     place.finish([&](Reply& reply) {
       reply.array(users.size());
@@ -164,8 +164,8 @@ void start_acl_list(Client& client, Arguments, Ticket ticket) {
   });
 }
 
-void start_acl_getuser(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_acl_getuser(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   read_users(place, [place, name = std::string(arguments[2])](const Users& users) {
     place.finish([&](Reply& reply) {
       const meta::Principal* const user = find_user(users, name);
@@ -191,7 +191,7 @@ void start_acl_getuser(Client& client, Arguments arguments, Ticket ticket) {
 // ---- changing users -----------------------------------------------------------------------------
 
 // Returns false, and replies with an error, if this node cannot change users now.
-bool admit_user_change(const Place& place) {
+bool admit_user_change(const ReplyTarget& place) {
   const Context& context = place.client().context();
   Status status;
   if (context.gate == nullptr || !context.put_user) {
@@ -282,8 +282,8 @@ struct AclChange {
   }
 };
 
-void start_acl_setuser(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_acl_setuser(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   AclChange change;
   for (const std::string_view rule : arguments.subspan(3)) {
     if (!change.add(rule)) {
@@ -313,14 +313,14 @@ void start_acl_setuser(Client& client, Arguments arguments, Ticket ticket) {
   });
 }
 
-void delete_users(const Place& place, std::vector<std::string> names, int64_t deleted) {
+void delete_users(const ReplyTarget& place, std::vector<std::string> names, int64_t deleted) {
   if (names.empty()) {
     return place.finish([deleted](Reply& reply) { reply.integer(deleted); });
   }
   const meta::DeletePrincipal command{meta::PrincipalKind::kUser, names.back()};
   place.client().context().meta.apply(
       command, [place, names = std::move(names), deleted](const meta::Answer& answer,
-                                                          const state::Origin&) mutable {
+                                                          const state::AnswerOrigin&) mutable {
         if (answer.ok()) {
           place.client().audit("acl|deluser " + names.back(), "done");
         } else if (answer.status().code() != Code::kNotFound) {
@@ -331,8 +331,8 @@ void delete_users(const Place& place, std::vector<std::string> names, int64_t de
       });
 }
 
-void start_acl_deluser(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_acl_deluser(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   // Without access control, there is no user but "default".
   if (client.context().gate == nullptr &&
       std::ranges::count(arguments, std::string_view("default")) == 0) {
@@ -342,7 +342,7 @@ void start_acl_deluser(Client& client, Arguments arguments, Ticket ticket) {
   }
 }
 
-constexpr Row kAclRows[] = {
+constexpr CommandSpec kAclRows[] = {
     {"whoami", 2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Returns the user of this connection.",
      run_acl_whoami},
     {"cat", -2, kAnyTime, 0, 0, 0, "server", "6.0.0",
@@ -362,13 +362,13 @@ constexpr Row kAclRows[] = {
     {"help", 2, kAnyTime, 0, 0, 0, "server", "6.0.0", "Lists the subcommands.", run_help},
 };
 
-constexpr Row kAclCommands[] = {
+constexpr CommandSpec kAclCommands[] = {
     {"acl", -2, kAnyTime, 0, 0, 0, "server", "6.0.0", "A container for access control commands.",
      kAclRows},
 };
 
 }  // namespace
 
-std::span<const Row> acl_rows() { return kAclCommands; }
+std::span<const CommandSpec> acl_rows() { return kAclCommands; }
 
 }  // namespace quorate::resp

@@ -239,12 +239,12 @@ std::string set_failure(std::string_view name, std::string_view why) {
 
 // One setting in a CONFIG GET or CONFIG SET, with its value. Settings that are stored in Raft
 // groups (kKeyspace) are read or written one after the other, with one request each.
-struct Listed {
+struct SettingValue {
   const Setting* setting;
   std::string_view name;
   std::string value;
 };
-using Listing = std::vector<Listed>;
+using Listing = std::vector<SettingValue>;
 
 size_t next_of_keyspace(const Listing& all, size_t at) {
   while (at < all.size() && all[at].setting->kind != SettingKind::kKeyspace) {
@@ -253,12 +253,13 @@ size_t next_of_keyspace(const Listing& all, size_t at) {
   return at;
 }
 
-void get_settings(const Place& place, Listing all, size_t from) {
+void get_settings(const ReplyTarget& place, Listing all, size_t from) {
   const size_t at = next_of_keyspace(all, from);
   if (at == all.size()) {
     return place.finish([&all](Reply& reply) {
       reply.map(all.size());
-      std::ranges::for_each(all, [&](const Listed& each) { reply.field(each.name, each.value); });
+      std::ranges::for_each(all,
+                            [&](const SettingValue& each) { reply.field(each.name, each.value); });
     });
   }
   read_setting(place.client(), all[at].name,
@@ -271,7 +272,7 @@ void get_settings(const Place& place, Listing all, size_t from) {
                });
 }
 
-void set_settings(const Place& place, const Listing& all, size_t from) {
+void set_settings(const ReplyTarget& place, const Listing& all, size_t from) {
   if (const size_t at = next_of_keyspace(all, from); at < all.size()) {
     const std::string_view words[] = {"_set", all[at].name, all[at].value};
     Client& client = place.client();
@@ -287,7 +288,7 @@ void set_settings(const Place& place, const Listing& all, size_t from) {
                          });
   }
   Context& context = place.client().context();
-  for (const Listed& each : all) {
+  for (const SettingValue& each : all) {
     int64_t number = 0;
     if (each.setting->kind == SettingKind::kIgnored && parse_integer(each.value, number)) {
       context.ignored_settings[each.name] = number;
@@ -300,9 +301,9 @@ void set_settings(const Place& place, const Listing& all, size_t from) {
 
 // Changes the memory limit before the other settings. If the node refuses the limit, the CONFIG SET
 // then fails without having changed anything.
-void set_memory_and_settings(const Place& place, const Listing& all) {
+void set_memory_and_settings(const ReplyTarget& place, const Listing& all) {
   const auto memory = std::ranges::find_if(
-      all, [](const Listed& each) { return each.setting->kind == SettingKind::kMemory; });
+      all, [](const SettingValue& each) { return each.setting->kind == SettingKind::kMemory; });
   const SetMemoryLimit& set_limit = place.client().context().set_memory_limit;
   if (memory == all.end() || !set_limit) {
     return set_settings(place, all, 0);
@@ -348,9 +349,9 @@ std::string_view value_error(Client& client, const Setting& setting, std::string
 
 // CONFIG GET is open to every user who has any permission in the keyspace. No setting is secret,
 // and client libraries read some settings when they connect.
-void start_config_get(Client& client, Arguments arguments, Ticket ticket) {
+void start_config_get(Client& client, Arguments arguments, ReplyTicket ticket) {
   constexpr size_t kPatternsMax = 256;
-  const Place place = place_of(client, ticket);
+  const ReplyTarget place = place_of(client, ticket);
   if (!client.scope().has_grant()) {
     return place.fail("NOPERM this user has no rights in the keyspace");
   }
@@ -374,8 +375,8 @@ void start_config_get(Client& client, Arguments arguments, Ticket ticket) {
   get_settings(place, std::move(found), 0);
 }
 
-void start_config_set(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   if (!client.scope().may(rights::kAdmin, "")) {
     return place.fail("NOPERM only administrators of the keyspace may use this command");
   }
@@ -390,7 +391,7 @@ void start_config_set(Client& client, Arguments arguments, Ticket ticket) {
       return place.fail("ERR Unknown option or number of arguments for CONFIG SET - '" + name +
                         "'");
     }
-    const bool is_twice = std::ranges::find(all, setting, &Listed::setting) != all.end();
+    const bool is_twice = std::ranges::find(all, setting, &SettingValue::setting) != all.end();
     const std::string why(is_twice ? "duplicate parameter"
                                    : value_error(client, *setting, arguments[at + 1]));
     if (!why.empty()) {
@@ -401,7 +402,7 @@ void start_config_set(Client& client, Arguments arguments, Ticket ticket) {
     }
     all.push_back({setting, setting->name, std::string(arguments[at + 1])});
   }
-  for (const Listed& listed : all) {
+  for (const SettingValue& listed : all) {
     client.audit("config|set " + std::string(listed.name), "asked");
   }
   set_memory_and_settings(place, all);
@@ -435,18 +436,18 @@ void run_lastsave(Client& client, Arguments, Reply& reply) {
   reply.integer(client.context().clock.wall().millis() / 1'000);
 }
 
-constexpr Row kModuleRows[] = {
+constexpr CommandSpec kModuleRows[] = {
     {"list", 2, kAnyTime, 0, 0, 0, "server", "4.0.0", "Always returns an empty list.", run_nothing},
     {"help", 2, kAnyTime, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
 };
 
-constexpr Row kMemoryRows[] = {
+constexpr CommandSpec kMemoryRows[] = {
     {"stats", 2, kAfterCommit, 0, 0, 0, "server", "4.0.0",
      "Returns the memory usage of this node and the size of the keyspace.", start_memory_stats},
     {"help", 2, kLoading | kStale, 0, 0, 0, "server", "4.0.0", "Lists the subcommands.", run_help},
 };
 
-constexpr Row kLatencyRows[] = {
+constexpr CommandSpec kLatencyRows[] = {
     {"latest", 2, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13",
      "Always returns an empty list. Use the metrics instead.", run_nothing},
     {"history", 3, kAnyTime | kAdmin, 0, 0, 0, "server", "2.8.13", "Always returns an empty list.",
@@ -457,7 +458,7 @@ constexpr Row kLatencyRows[] = {
     {"help", 2, kAnyTime, 0, 0, 0, "server", "2.8.13", "Lists the subcommands.", run_help},
 };
 
-constexpr Row kConfigRows[] = {
+constexpr CommandSpec kConfigRows[] = {
     {"get", -3, kAnyTime | kAfterCommit, 0, 0, 0, "server", "2.0.0",
      "Returns settings that match patterns.", start_config_get},
     {"set", -4, kAnyTime, 0, 0, 0, "server", "2.0.0", "Changes settings.", start_config_set},
@@ -468,7 +469,7 @@ constexpr Row kConfigRows[] = {
     {"help", 2, kAnyTime, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
 };
 
-constexpr Row kCommandRows[] = {
+constexpr CommandSpec kCommandRows[] = {
     {"count", 2, kAnyTime, 0, 0, 0, "server", "2.8.13", "Returns the number of commands.",
      run_command_count},
     {"info", -2, kAnyTime, 0, 0, 0, "server", "2.8.13",
@@ -484,7 +485,7 @@ constexpr Row kCommandRows[] = {
     {"help", 2, kAnyTime, 0, 0, 0, "server", "5.0.0", "Lists the subcommands.", run_help},
 };
 
-constexpr Row kAdministrationCommands[] = {
+constexpr CommandSpec kAdministrationCommands[] = {
     {"info", -1, kLoading | kStale | kAfterCommit, 0, 0, 0, "server", "1.0.0",
      "Returns server statistics.", start_info},
     {"time", 1, kFast | kLoading | kStale, 0, 0, 0, "server", "2.6.0",
@@ -534,6 +535,6 @@ void read_setting(Client& client, std::string_view name,
                 });
 }
 
-std::span<const Row> server_rows() { return kAdministrationCommands; }
+std::span<const CommandSpec> server_rows() { return kAdministrationCommands; }
 
 }  // namespace quorate::resp

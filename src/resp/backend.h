@@ -25,7 +25,7 @@ class Connection;
 
 struct Backend {
   // The revisions that one request has written in a Raft group.
-  struct Write {
+  struct WrittenRevisions {
     GroupId group;
     Revision first;
     Revision last;
@@ -50,8 +50,8 @@ struct Backend {
   kv::Keyspaces& keyspaces;
   const env::Clock& clock;
   env::Timer& timer;
-  listener::Gate* gate = nullptr;  // null if access control is off
-  Duration idle_timeout = {};      // for connections; zero means no timeout
+  listener::Authenticator* gate = nullptr;  // null if access control is off
+  Duration idle_timeout = {};               // for connections; zero means no timeout
   // Called when subscribers were disconnected because they would have missed messages. May be
   // empty.
   std::function<void(size_t count, std::string_view why)> on_subscribers_dropped = {};
@@ -69,12 +69,12 @@ struct Backend {
   OnTimeout on_timeout = {};
   // Called before the reply to a write is sent, so that CLIENT TRACKING with NOLOOP can recognize
   // the connection's own changes. May be empty.
-  std::function<void(uint64_t connection, const Write& write)> on_written = {};
+  std::function<void(uint64_t connection, const WrittenRevisions& write)> on_written = {};
   // Called with the commands that the scripts of a request have called. May be empty.
   std::function<void(const redis::ScriptCalls& calls)> on_script_calls = {};
   Instant created_at = clock.now();
   uint64_t random_state = 0;
-  redis::Lookups lookups = {};  // keyspace_hits and keyspace_misses of INFO
+  redis::LookupCounters lookups = {};  // keyspace_hits and keyspace_misses of INFO
   ObjectLifetime lifetime = {};
 };
 

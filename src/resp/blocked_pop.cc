@@ -40,7 +40,7 @@ redis::Type type_awaited_by(const redis::Command& command) {
 
 // ---- BlockedPop ---------------------------------------------------------------------------------
 
-BlockedPop::BlockedPop(const Parts& parts, const redis::Command& command,
+BlockedPop::BlockedPop(const Dependencies& parts, const redis::Command& command,
                        UniqueFunction<void()> on_blocked, Done done)
     : parts_(parts),
       command_(command),
@@ -62,9 +62,9 @@ void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t
     ++parts_.history.series;
   }
   if (is_behind_waiting_command()) {
-    return send(Attempt::kProbe);
+    return send(AttemptKind::kProbe);
   }
-  send(parts_.history.last_was_immediate ? Attempt::kWrite : Attempt::kQuery);
+  send(parts_.history.last_was_immediate ? AttemptKind::kWrite : AttemptKind::kQuery);
 }
 
 bool BlockedPop::is_behind_waiting_command() const {
@@ -80,14 +80,14 @@ bool BlockedPop::is_behind_waiting_command() const {
 void BlockedPop::pop_after_earlier_commands(Revision revision) {
   // Send the command when the local replica reaches `revision`, or after kCatchUpTimeout at the
   // latest. Both events call this lambda, and the second call does nothing.
-  struct Pending {
+  struct DeferredAttempt {
     std::shared_ptr<Connection> owner;
     std::shared_ptr<BlockedPop> self;
   };
-  const auto pop = [pending = std::make_shared<Pending>(
-                        Pending{parts_.connection.shared_from_this(), shared_from_this()})] {
-    if (const Pending taken = std::exchange(*pending, {}); taken.self != nullptr) {
-      taken.self->send(Attempt::kWrite);
+  const auto pop = [pending = std::make_shared<DeferredAttempt>(DeferredAttempt{
+                        parts_.connection.shared_from_this(), shared_from_this()})] {
+    if (const DeferredAttempt taken = std::exchange(*pending, {}); taken.self != nullptr) {
+      taken.self->send(AttemptKind::kWrite);
     }
   };
   parts_.queues.catch_up(group(), revision, pop);
@@ -108,7 +108,7 @@ void BlockedPop::retry(bool expects_element) {
     return;
   }
   state_ = State::kRetrying;
-  const Attempt attempt = expects_element ? Attempt::kWrite : Attempt::kQuery;
+  const AttemptKind attempt = expects_element ? AttemptKind::kWrite : AttemptKind::kQuery;
   if (parts_.scope.caller() == nullptr) {
     return send(attempt);
   }
@@ -130,26 +130,27 @@ void BlockedPop::retry(bool expects_element) {
   });
 }
 
-void BlockedPop::send(Attempt attempt) {
+void BlockedPop::send(AttemptKind attempt) {
   ASSERT(state_ == State::kFirstAttempt || state_ == State::kRetrying);
   pop_id_ = parts_.history.next_id();
   parts_.pipeline.start(
       {.commands = words_,
        .slot = slot_,
-       .writes = attempt == Attempt::kWrite && (command_.flags & redis::kWrite) != 0,
-       .done = [self = shared_from_this()](const Status& status,
-                                           const kv::Ran& ran) { self->on_answer(status, ran); },
-       .run = {.kind = kv::Run::Kind::kBlocking, .pop_id = pop_id_},
-       .is_probe = attempt == Attempt::kProbe});
+       .writes = attempt == AttemptKind::kWrite && (command_.flags & redis::kWrite) != 0,
+       .done = [self = shared_from_this()](
+                   const Status& status,
+                   const kv::BatchResult& ran) { self->on_answer(status, ran); },
+       .run = {.kind = kv::RedisBatch::Kind::kBlocking, .pop_id = pop_id_},
+       .is_probe = attempt == AttemptKind::kProbe});
 }
 
-void BlockedPop::on_answer(const Status& status, const kv::Ran& ran) {
+void BlockedPop::on_answer(const Status& status, const kv::BatchResult& ran) {
   ASSERT(state_ == State::kFirstAttempt || state_ == State::kRetrying,
          "a command must not end or wait while its attempt is in flight");
-  if (status.ok() && ran.end == kv::Ran::End::kWrites) {
+  if (status.ok() && ran.end == kv::BatchResult::Outcome::kWrites) {
     return pop_after_earlier_commands(ran.revision);
   }
-  const bool found_nothing = status.ok() && ran.end == kv::Ran::End::kBlocked;
+  const bool found_nothing = status.ok() && ran.end == kv::BatchResult::Outcome::kBlocked;
   parts_.history.last_was_immediate = state_ == State::kFirstAttempt && !found_nothing;
   if (found_nothing) {
     return wait(ran);
@@ -170,7 +171,7 @@ void BlockedPop::on_answer(const Status& status, const kv::Ran& ran) {
   if (key_was_replaced && positions_.size() == 1 && (command_.flags & redis::kDenyOom) == 0) {
     return wait(ran);
   }
-  if (ran.has_unacked_pop && (stop_ == Stop::kAbandoned || parts_.connection.is_closed())) {
+  if (ran.has_unacked_pop && (stop_ == StopRequest::kAbandoned || parts_.connection.is_closed())) {
     parts_.unacked.put_back(group(), pop_id_);
     return end(Status(Code::kUnavailable, "the client has disconnected"), {});
   }
@@ -182,7 +183,7 @@ void BlockedPop::on_answer(const Status& status, const kv::Ran& ran) {
   }
 }
 
-void BlockedPop::wait(const kv::Ran& ran) {
+void BlockedPop::wait(const kv::BatchResult& ran) {
   if (std::exchange(state_, State::kWaiting) == State::kFirstAttempt) {
     timeout_reply_ = ran.replies;
     begin_timeout(ran.timeout_millis);
@@ -191,7 +192,7 @@ void BlockedPop::wait(const kv::Ran& ran) {
   if (!ran.again.empty()) {
     words_ = ran.again;  // XREAD replaces "$" by the id that it stood for
   }
-  if (stop_ != Stop::kNone) {
+  if (stop_ != StopRequest::kNone) {
     return end_if_waiting();
   }
   // The attempt found no element at `ran.revision`. Retry at once if a key has changed since then.
@@ -218,13 +219,13 @@ void BlockedPop::begin_timeout(uint64_t millis) {
 }
 
 void BlockedPop::unblock(std::string_view error) {
-  stop_ = std::max(stop_, Stop::kUnblocked);
+  stop_ = std::max(stop_, StopRequest::kUnblocked);
   error_reply_ = error.empty() ? "" : "-" + std::string(error) + "\r\n";
   end_if_waiting();
 }
 
 void BlockedPop::abandon() {
-  stop_ = Stop::kAbandoned;
+  stop_ = StopRequest::kAbandoned;
   end_if_waiting();
 }
 
@@ -246,7 +247,7 @@ void BlockedPop::end(const Status& status, std::string_view reply) {
   // Each new element wakes only one blocked command. This command may have been woken for an
   // element that it did not take, so wake the next command on each key. That is unnecessary if this
   // command was stopped, as by a timeout, and none of its keys changed.
-  const bool wakes_others = stop_ == Stop::kNone || !changed_at_.none();
+  const bool wakes_others = stop_ == StopRequest::kNone || !changed_at_.none();
   const WaitQueues::Pops successors = parts_.queues.leave(group(), positions_, wakes_others);
   done_(status, reply);
   for (const std::shared_ptr<BlockedPop>& successor : successors) {
@@ -448,9 +449,9 @@ void UnackedPops::send_release(GroupId group, const std::vector<std::string>& po
   for (auto at = pop_ids.begin(); at != pop_ids.end();) {
     const auto begin = at;
     at += std::min<ptrdiff_t>(pop_ids.end() - at, limits::kExpireItemsMax);
-    backend_.kv.send_control(group, kv::Release{{begin, at}, puts_back},
+    backend_.kv.send_control(group, kv::AcknowledgePops{{begin, at}, puts_back},
                              {.session = state::kOwnSession, .is_internal = true},
-                             [](const Result<kv::Settled>&, const state::Origin&) {});
+                             [](const Result<kv::AdminResult>&, const state::AnswerOrigin&) {});
   }
 }
 

@@ -19,7 +19,7 @@
 //
 // Invariants:
 //   1. No wakeup is lost. A command joins the queues of its keys before its first attempt, and the
-//      Feed reports every change after the revision of that attempt.
+//      ChangeFeed reports every change after the revision of that attempt.
 //   2. The clients of one node are served in the order of their arrival.
 //   3. A popped element is delivered at least once. The pop becomes final once the reply has
 //      reached the client's machine and this node has run for one more second. If that does not
@@ -48,10 +48,10 @@ class BlockedPop;
 
 // The state that a connection keeps from one blocking pop to the next.
 struct PopHistory {
-  // Returns the id of a new pop (kv::Run::pop_id). This node must acknowledge each pop once the
-  // client has the reply, or the element is put back. When the Raft group applies a pop, it treats
-  // the previous pop with the same `client` and `series` as acknowledged. So a worker that pops in
-  // a loop needs no separate acknowledgements.
+  // Returns the id of a new pop (kv::RedisBatch::pop_id). This node must acknowledge each pop once
+  // the client has the reply, or the element is put back. When the Raft group applies a pop, it
+  // treats the previous pop with the same `client` and `series` as acknowledged. So a worker that
+  // pops in a loop needs no separate acknowledgements.
   [[nodiscard]] std::string next_id();
 
   uint64_t client = 0;   // a random id of the connection
@@ -99,7 +99,7 @@ class UnackedPops {
   bool has_timer_ = false;
 };
 
-class WaitQueues final : private Feed::Listener {
+class WaitQueues final : private ChangeFeed::Listener {
  public:
   using Queue = std::list<BlockedPop*>;
   using Queues = std::map<std::tuple<kv::KeyspaceId, std::string>, Queue, std::less<>>;
@@ -107,7 +107,7 @@ class WaitQueues final : private Feed::Listener {
   using Positions = std::vector<std::pair<Queues::iterator, Queue::iterator>>;
   using Pops = std::vector<std::shared_ptr<BlockedPop>>;
 
-  explicit WaitQueues(Feed& feed) : feed_(feed) {}
+  explicit WaitQueues(ChangeFeed& feed) : feed_(feed) {}
   ~WaitQueues() override;
 
   // Returns false if this node has no room for a command with so many keys. A few keys always fit.
@@ -143,7 +143,7 @@ class WaitQueues final : private Feed::Listener {
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
   void on_gap(GroupId group) override;
 
-  Feed& feed_;
+  ChangeFeed& feed_;
   Queues queues_;
   size_t positions_ = 0;  // the total length of queues_
   std::map<GroupId, Group> groups_;
@@ -154,13 +154,13 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   enum class State : uint8_t { kFirstAttempt, kWaiting, kRetrying, kDone };
   // The objects that the command uses. `connection` must own `scope`, `pipeline`, `history` and the
   // command itself. The command does not own the connection, which would be a reference cycle. Only
-  // the callbacks that wait in the node, the Feed or a timer keep a closed connection alive.
-  struct Parts {
+  // the callbacks that wait in the node, the ChangeFeed or a timer keep a closed connection alive.
+  struct Dependencies {
     Backend& backend;
     WaitQueues& queues;
     UnackedPops& unacked;
     Connection& connection;
-    Scope& scope;
+    ClientScope& scope;
     Pipeline& pipeline;
     PopHistory& history;
   };
@@ -170,8 +170,8 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   using Done = UniqueFunction<void(const Status&, std::string_view reply)>;
 
   // `on_blocked` is called when the first attempt has found nothing.
-  BlockedPop(const Parts& parts, const redis::Command& command, UniqueFunction<void()> on_blocked,
-             Done done);
+  BlockedPop(const Dependencies& parts, const redis::Command& command,
+             UniqueFunction<void()> on_blocked, Done done);
 
   // The object must be owned by a shared_ptr.
   void start(Arguments arguments, const redis::KeyUses& uses, uint16_t slot);
@@ -197,30 +197,30 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
  private:
   // Records a request to end the wait. An attempt that is in flight cannot be cancelled, so the
   // request is remembered until that attempt has been answered.
-  enum class Stop : uint8_t { kNone, kUnblocked, kAbandoned };
+  enum class StopRequest : uint8_t { kNone, kUnblocked, kAbandoned };
 
-  enum class Attempt : uint8_t { kQuery, kWrite, kProbe };  // for kProbe, see Batch::is_probe
+  enum class AttemptKind : uint8_t { kQuery, kWrite, kProbe };  // for kProbe, see Batch::is_probe
 
   [[nodiscard]] bool is_behind_waiting_command() const;
-  void send(Attempt attempt);
+  void send(AttemptKind attempt);
   void pop_after_earlier_commands(Revision revision);
-  void on_answer(const Status& status, const kv::Ran& ran);
+  void on_answer(const Status& status, const kv::BatchResult& ran);
   void begin_timeout(uint64_t millis);
-  void wait(const kv::Ran& ran);
+  void wait(const kv::BatchResult& ran);
   void end_if_waiting();
   void end(const Status& status, std::string_view reply);
 
-  const Parts parts_;
+  const Dependencies parts_;
   const redis::Command& command_;
   const redis::Type awaited_type_;
   UniqueFunction<void()> on_blocked_;
   Done done_;
 
   State state_ = State::kFirstAttempt;
-  Stop stop_ = Stop::kNone;
+  StopRequest stop_ = StopRequest::kNone;
   uint16_t slot_ = 0;
   std::string words_;   // the encoded command
-  std::string pop_id_;  // the kv::Run::pop_id of the last attempt
+  std::string pop_id_;  // the kv::RedisBatch::pop_id of the last attempt
   WaitQueues::Positions positions_;
   std::string timeout_reply_;
   std::string error_reply_;  // if not empty, it is sent instead of timeout_reply_

@@ -17,8 +17,8 @@ class BlockedPopTest : public ::testing::Test {
     const std::vector<std::string_view> words = {"blpop", "q", timeout};
     Context& context = rig_.context();
     const auto pop = std::make_shared<BlockedPop>(
-        BlockedPop::Parts{context, context.wait_queues, context.unacked_pops, connection_,
-                          client_.scope(), pipeline_, history_},
+        BlockedPop::Dependencies{context, context.wait_queues, context.unacked_pops, connection_,
+                                 client_.scope(), pipeline_, history_},
         *redis::find_command("blpop"), [this] { ++times_blocked_; },
         [this, ticket = connection_.begin(nullptr)](const Status& status, std::string_view reply) {
           reply_ = status.ok() ? reply : status.message();
@@ -32,7 +32,7 @@ class BlockedPopTest : public ::testing::Test {
 
   static constexpr char kJob[] = "*2\r\n$1\r\nq\r\n$3\r\njob\r\n";
 
-  Rig rig_;
+  Harness rig_;
   TwoGroups& groups_ = rig_.groups;
   Client& client_ = rig_.client("a");
   Connection& connection_ = client_.connection();

@@ -30,7 +30,7 @@ constexpr char kCannotBlock[] =
 
 // Runs a handler that replies at once, and times it for SLOWLOG, because some handlers are slow,
 // such as COMMAND DOCS. Fast commands, logins and administrative commands are not timed.
-void run_timed(Client& client, const Row& row, Arguments arguments, Reply& reply) {
+void run_timed(Client& client, const CommandSpec& row, Arguments arguments, Reply& reply) {
   if ((row.flags & (kFast | kNoAuth | kAdmin)) != 0) {
     return row.action.run(client, arguments, reply);
   }
@@ -69,24 +69,24 @@ Client::Client(Context& context, Connection& connection)
 
 // ---- from the arguments to the dispatch ---------------------------------------------------------
 
-Session::Taken Client::take_command(Arguments arguments) {
+Session::AcceptResult Client::take_command(Arguments arguments) {
   const KeyUsesTrimmer trimmer{uses_};
   if (context_.gate != nullptr && must_wait_for_rights()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   std::string error;
-  Table::Entry* const entry = current_ = find(arguments, error);
+  CommandTable::Entry* const entry = current_ = find(arguments, error);
   if (entry == nullptr) {
     return refuse_unknown(arguments, error);
   }
-  const Row& row = *entry->row;
+  const CommandSpec& row = *entry->row;
   // In the common case, none of the checks in admission_error() can fail, so skip the call.
   if (context_.gate != nullptr || is_in_push_mode() || (row.flags & kNoInline) != 0 ||
       arguments.size() > kHandlerArgumentsMax) {
     // A RESP2 subscriber may only send a few commands. An UNSUBSCRIBE in flight may be about to
     // lift that restriction, so wait for it before checking this command.
     if (subscriber_.state() == Subscriber::State::kUnsubscribing) {
-      return Taken::kLater;
+      return AcceptResult::kLater;
     }
     error = admission_error(*entry, arguments);
     if (!error.empty()) {
@@ -95,20 +95,20 @@ Session::Taken Client::take_command(Arguments arguments) {
     }
   }
   if (context_.pause.is_active() && must_wait_for_pause(row)) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   scope_.refresh_keyspace();
   if (transaction_.is_open() && (row.flags & kNotQueued) == 0) {
     queue(*entry, arguments);
-    return Taken::kYes;
+    return AcceptResult::kYes;
   }
   // Do not count a prefix such as ONCE in the statistics. Only the command after it is counted.
   if (row.action.routing == Routing::kPrefix) {
     return dispatch(*entry, arguments);
   }
   context_.table.measure(*entry);
-  if (dispatch(*entry, arguments) == Taken::kLater) {
-    return Taken::kLater;
+  if (dispatch(*entry, arguments) == AcceptResult::kLater) {
+    return AcceptResult::kLater;
   }
   if (context_.gate != nullptr) {
     audit_call(*entry);
@@ -118,12 +118,12 @@ Session::Taken Client::take_command(Arguments arguments) {
   }
   context_.count_calls(*entry, connection_.used_at());
   ++commands_;
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
 // Writes destructive and administrative commands to the audit log. The line is written before the
 // command runs, with the outcome "asked", because the real outcome may never become known.
-void Client::audit_call(const Table::Entry& entry) const {
+void Client::audit_call(const CommandTable::Entry& entry) const {
   if (redis::is_destructive(entry.row->flags)) {
     audit(entry.name + " " + scope_.database_name(), "asked");
   } else if ((entry.row->flags & kAdmin) != 0) {
@@ -148,20 +148,20 @@ void Client::on_error(std::string_view command, std::string_view text) {
   }
 }
 
-Session::Taken Client::dispatch(Table::Entry& entry, Arguments arguments) {
-  const Action& action = entry.row->action;
+Session::AcceptResult Client::dispatch(CommandTable::Entry& entry, Arguments arguments) {
+  const Dispatch& action = entry.row->action;
   const Routing routing = action.routing;
   // A kPrefix or kConcurrent handler decides itself whether to wait for the commands in flight.
   if (routing == Routing::kPrefix || routing == Routing::kConcurrent) {
     return action.pipelined(*this, arguments);
   }
   const bool is_pipelined = routing == Routing::kLocalRead || routing == Routing::kPipeline;
-  if (!may_begin(is_pipelined ? Order::kPipelined : Order::kExclusive)) {
-    return Taken::kLater;
+  if (!may_begin(is_pipelined ? Ordering::kPipelined : Ordering::kExclusive)) {
+    return AcceptResult::kLater;
   }
   Route route;
   if (action.is_in_machine() && !prepare(*entry.command, arguments, route)) {
-    return Taken::kYes;
+    return AcceptResult::kYes;
   }
   switch (routing) {
     case Routing::kLocalRead:
@@ -174,7 +174,7 @@ Session::Taken Client::dispatch(Table::Entry& entry, Arguments arguments) {
       connection_.reply_in_order(
           &entry.stats, [&](Reply& reply) { run_timed(*this, *entry.row, arguments, reply); });
       break;
-    case Routing::kExclusive: action.start(*this, arguments, begin(Order::kExclusive)); break;
+    case Routing::kExclusive: action.start(*this, arguments, begin(Ordering::kExclusive)); break;
     case Routing::kBlocking:
       if (!context_.wait_queues.has_room(uses_.size())) {
         refuse("BUSY clients are blocked on too many keys on this node; name at most 64 keys");
@@ -185,32 +185,34 @@ Session::Taken Client::dispatch(Table::Entry& entry, Arguments arguments) {
       }
       break;
     case Routing::kEveryGroup:
-      run_in(context_.kv.groups_of(keyspace(), {}), arguments, reply_to(begin(Order::kExclusive)));
+      run_in(context_.kv.groups_of(keyspace(), {}), arguments,
+             reply_to(begin(Ordering::kExclusive)));
       break;
-    case Routing::kStopScript: stop_scripts(begin(Order::kExclusive)); break;
+    case Routing::kStopScript: stop_scripts(begin(Ordering::kExclusive)); break;
     case Routing::kContainer:
     case Routing::kPrefix:
     case Routing::kConcurrent:
       ASSERT(false, "this kind of command must be resolved before routing");
   }
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
-Session::Taken Client::take_command_with(const CommandOptions& options, Arguments arguments) {
+Session::AcceptResult Client::take_command_with(const CommandOptions& options,
+                                                Arguments arguments) {
   options_ = options;
-  const Taken taken = take_command(arguments);
+  const AcceptResult taken = take_command(arguments);
   options_ = {};
   return taken;
 }
 
 // Clients usually repeat the same command with the same spelling, so the last lookup is cached.
 // Commands with subcommands are not cached, because their first word does not identify them.
-Table::Entry* Client::find(Arguments arguments, std::string& error) {
+CommandTable::Entry* Client::find(Arguments arguments, std::string& error) {
   if (cached_ != nullptr && arguments[0] == cached_name_ &&
       redis::has_arity(cached_->row->arity, arguments)) {
     return cached_;
   }
-  Table::Entry* const entry = context_.table.find(arguments, error);
+  CommandTable::Entry* const entry = context_.table.find(arguments, error);
   if (entry != nullptr && entry->parent == nullptr && entry->subcommands.empty()) {
     cached_ = entry;
     cached_name_ = arguments[0];
@@ -234,7 +236,7 @@ bool Client::must_wait_for_rights() {
 // waiting command only when a pending reply completes. To trigger the retry, this function adds an
 // empty dummy reply that completes after the pause. Logins and administrative commands never wait,
 // so that an operator can end the pause.
-bool Client::must_wait_for_pause(const Row& row) {
+bool Client::must_wait_for_pause(const CommandSpec& row) {
   constexpr uint32_t kMayWrite = kWrite | kMayReplicate | kRunsLua | kCommitsMulti;
   if ((row.flags & (kNoAuth | kAdmin)) != 0 ||
       ((row.flags & kMayWrite) == 0 && !context_.pause.holds_reads())) {
@@ -252,7 +254,7 @@ bool Client::must_wait_for_pause(const Row& row) {
   return true;
 }
 
-std::string Client::rights_error(const Table::Entry& entry) const {
+std::string Client::rights_error(const CommandTable::Entry& entry) const {
   const uint32_t flags = entry.row->flags;
   if (context_.gate == nullptr || (flags & kNoAuth) != 0) {
     return {};
@@ -273,8 +275,8 @@ std::string Client::rights_error(const Table::Entry& entry) const {
 }
 
 // Returns the error text if this client may not send the command, otherwise an empty string.
-std::string Client::admission_error(const Table::Entry& entry, Arguments arguments) {
-  const Row& row = *entry.row;
+std::string Client::admission_error(const CommandTable::Entry& entry, Arguments arguments) {
+  const CommandSpec& row = *entry.row;
   if (std::string error = rights_error(entry); !error.empty()) {
     return error;
   }
@@ -303,15 +305,15 @@ std::string Client::admission_error(const Table::Entry& entry, Arguments argumen
   return {};
 }
 
-Session::Taken Client::refuse(std::string_view error) {
+Session::AcceptResult Client::refuse(std::string_view error) {
   transaction_.abort();
   connection_.reply_in_order(nullptr, [error](Reply& reply) { reply.error(error); });
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
 // As in Redis, an EXEC with the wrong number of arguments ends the transaction.
-Session::Taken Client::refuse_unknown(Arguments arguments, const std::string& error) {
-  const Table::Entry* const named = context_.table.named_by(arguments);
+Session::AcceptResult Client::refuse_unknown(Arguments arguments, const std::string& error) {
+  const CommandTable::Entry* const named = context_.table.named_by(arguments);
   if (named == nullptr || (named->row->flags & kCommitsMulti) == 0) {
     return refuse(error);
   }
@@ -319,7 +321,7 @@ Session::Taken Client::refuse_unknown(Arguments arguments, const std::string& er
   return refuse("EXECABORT Transaction discarded because of: " + error.substr(error.find(' ') + 1));
 }
 
-void Client::queue(Table::Entry& entry, Arguments arguments) {
+void Client::queue(CommandTable::Entry& entry, Arguments arguments) {
   // A transaction runs in the state machine of a single Raft group. In a partitioned keyspace, that
   // group has only some of the keys, so it cannot run a command such as KEYS. transaction_.queue()
   // either refuses such a command or queues it to run outside the state machine.
@@ -343,16 +345,17 @@ void Client::queue(Table::Entry& entry, Arguments arguments) {
 
 // ---- tickets for concurrent handlers ------------------------------------------------------------
 
-std::optional<Ticket> Client::begin_read(size_t expected_bytes) {
-  if (!may_begin(Order::kReads)) {
+std::optional<ReplyTicket> Client::begin_read(size_t expected_bytes) {
+  if (!may_begin(Ordering::kReads)) {
     return std::nullopt;
   }
-  return begin(Order::kReads, expected_bytes);
+  return begin(Ordering::kReads, expected_bytes);
 }
 
-std::optional<Ticket> Client::begin_write(kv::KeyspaceId keyspace, Arguments keys, size_t bytes) {
+std::optional<ReplyTicket> Client::begin_write(kv::KeyspaceId keyspace, Arguments keys,
+                                               size_t bytes) {
   // A large write runs alone, because later writes could overtake it while the node throttles it.
-  const Order order = bytes > kPacedBytes ? Order::kExclusive : Order::kWrites;
+  const Ordering order = bytes > kPacedBytes ? Ordering::kExclusive : Ordering::kWrites;
   if (!may_begin(order)) {
     return std::nullopt;
   }
@@ -375,11 +378,11 @@ std::optional<Ticket> Client::begin_write(kv::KeyspaceId keyspace, Arguments key
   return begin(order);
 }
 
-std::optional<Ticket> Client::begin_exclusive() {
-  if (!may_begin(Order::kExclusive)) {
+std::optional<ReplyTicket> Client::begin_exclusive() {
+  if (!may_begin(Ordering::kExclusive)) {
     return std::nullopt;
   }
-  return begin(Order::kExclusive);
+  return begin(Ordering::kExclusive);
 }
 
 // ---- data commands: checks and routes -----------------------------------------------------------
@@ -476,7 +479,7 @@ Pipeline& Client::pipeline_of(GroupId group) {
 // - An earlier command to the group is still in flight.
 // - The command turns out to write or to take long.
 // - Such reads have already made this turn of the event loop long. The group queues reads fairly.
-bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId group) {
+bool Client::read_locally(CommandTable::Entry& entry, Arguments arguments, GroupId group) {
   constexpr Duration kReadTimePerTurn = Duration::millis(10);
   if (options_.need_log() || context_.last_read_at - context_.first_read_at >= kReadTimePerTurn ||
       (!pipeline_of(group).is_idle() && !MUTANT(pipeline_reads_overtake_writes))) {
@@ -488,7 +491,8 @@ bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId grou
   if (state == nullptr) {
     return false;
   }
-  kv::Run run{.keyspace = keyspace(), .db = scope_.db(), .seed = context_.random_state += 1 << 20};
+  kv::RedisBatch run{
+      .keyspace = keyspace(), .db = scope_.db(), .seed = context_.random_state += 1 << 20};
   run.level = context_.active_level();
   if ((entry.command->flags & kReadsOtherKeys) != 0) {
     run.access = context_.kv.access_of(caller(), keyspace(), 0, false);
@@ -533,22 +537,23 @@ bool Client::read_locally(Table::Entry& entry, Arguments arguments, GroupId grou
   return true;
 }
 
-Session::Taken Client::send(const Table::Entry& entry, Arguments arguments, Route route) {
+Session::AcceptResult Client::send(const CommandTable::Entry& entry, Arguments arguments,
+                                   Route route) {
   // The options of ONCE, FENCE and READ apply to a whole request to the group. So a command with
   // such a prefix cannot be batched with others, and is sent alone.
   if (!options_.are_default()) {
-    if (!may_begin(Order::kExclusive)) {
-      return Taken::kLater;
+    if (!may_begin(Ordering::kExclusive)) {
+      return AcceptResult::kLater;
     }
     send_alone(entry, arguments, route);
-    return Taken::kYes;
+    return AcceptResult::kYes;
   }
   Pipeline& pipeline = pipeline_of(route.group);
   if (!pipeline.has_room(*entry.command, arguments, route.slot)) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
-  pipeline.add(*entry.command, arguments, route.slot, begin(Order::kPipelined));
-  return Taken::kYes;
+  pipeline.add(*entry.command, arguments, route.slot, begin(Ordering::kPipelined));
+  return AcceptResult::kYes;
 }
 
 bool Client::send_gathered() {
@@ -559,7 +564,7 @@ bool Client::send_gathered() {
   return has_sent;
 }
 
-void Client::send_alone(const Table::Entry& entry, Arguments arguments, Route route) {
+void Client::send_alone(const CommandTable::Entry& entry, Arguments arguments, Route route) {
   // Send the canonical command name, because a client may write "set" first and "SET" in a retry.
   // The group recognizes the retry of a ONCE command only if both requests have identical bytes.
   std::vector<std::string_view> words(arguments.begin(), arguments.end());
@@ -570,12 +575,12 @@ void Client::send_alone(const Table::Entry& entry, Arguments arguments, Route ro
   // If that attempt finds no data, the client gets an error. The usual timeout reply would be
   // misleading, since the command has not waited.
   if (entry.row->action.routing == Routing::kBlocking) {
-    batch.run.kind = kv::Run::Kind::kBlocking;
+    batch.run.kind = kv::RedisBatch::Kind::kBlocking;
   }
   start(route.group, std::move(batch),
-        [done = reply_to(begin(Order::kExclusive))](const Status& status,
-                                                    const kv::Ran& ran) mutable {
-          if (ran.end == kv::Ran::End::kBlocked) {
+        [done = reply_to(begin(Ordering::kExclusive))](const Status& status,
+                                                       const kv::BatchResult& ran) mutable {
+          if (ran.end == kv::BatchResult::Outcome::kBlocked) {
             done(status, "-" + std::string(kCannotBlock) + "\r\n");
           } else {
             done(status, ran.replies);
@@ -585,16 +590,16 @@ void Client::send_alone(const Table::Entry& entry, Arguments arguments, Route ro
 
 void Client::block(const redis::Command& command, Arguments arguments, Route route) {
   ASSERT(blocked_ == nullptr || connection_.is_closed());
-  const BlockedPop::Parts parts{context_,
-                                context_.wait_queues,
-                                context_.unacked_pops,
-                                connection_,
-                                scope_,
-                                pipeline_of(route.group),
-                                pops_};
+  const BlockedPop::Dependencies parts{context_,
+                                       context_.wait_queues,
+                                       context_.unacked_pops,
+                                       connection_,
+                                       scope_,
+                                       pipeline_of(route.group),
+                                       pops_};
   const auto on_blocked = [this] { context_.tracking.resume(connection_.id()); };
-  const auto done = [this, ticket = begin(Order::kExclusive)](const Status& status,
-                                                              std::string_view bytes) {
+  const auto done = [this, ticket = begin(Ordering::kExclusive)](const Status& status,
+                                                                 std::string_view bytes) {
     blocked_.reset();
     finish(ticket, status, OnUnanswered::kClose, [&](Reply& reply) { reply.out().append(bytes); });
   };
@@ -610,17 +615,17 @@ void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answere
   std::string error;
   const redis::Command* const command = redis::find_command(words, error);
   ASSERT(command != nullptr);
-  struct Join {
+  struct FanOut {
     size_t groups_left;
     Answered done;
     Status failure = {};
     std::string reply = {};
   };
-  const auto join = std::make_shared<Join>(Join{groups.size(), std::move(done)});
+  const auto join = std::make_shared<FanOut>(FanOut{groups.size(), std::move(done)});
   for (const GroupId group : groups) {
     Batch batch;
     batch.add(*command, words);
-    start(group, std::move(batch), [join](const Status& status, const kv::Ran& ran) {
+    start(group, std::move(batch), [join](const Status& status, const kv::BatchResult& ran) {
       // The client gets one error for all groups. Once a group's outcome is unknown, keep that
       // error: a definite failure would suggest that the command had no effect.
       if (!status.ok() && !is_unanswered(join->failure)) {
@@ -639,9 +644,10 @@ void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answere
 
 // Implements SCRIPT KILL and FUNCTION KILL. They stop whichever script runs in a group, and several
 // keyspaces may share that group. So they need the right to write the keys of every keyspace.
-void Client::stop_scripts(Ticket ticket) {
+void Client::stop_scripts(ReplyTicket ticket) {
   // No keyspace has this id, so only a grant for all keyspaces covers it.
-  constexpr Caller::Place kAnyKeyspace{static_cast<uint8_t>(state::ServiceId::kKv), UINT64_MAX};
+  constexpr Caller::AccessScope kAnyKeyspace{static_cast<uint8_t>(state::ServiceId::kKv),
+                                             UINT64_MAX};
   if (caller() != nullptr && !caller()->may(rights::kWrite, kAnyKeyspace, "")) {
     return connection_.finish(ticket, [](Reply& reply) {
       reply.error("NOPERM stopping a script requires the right to write all keys of all keyspaces");
@@ -652,8 +658,9 @@ void Client::stop_scripts(Ticket ticket) {
   // Reply OK as soon as any group has stopped a script, and NOTBUSY only if all groups have said
   // that they run none. finish() does nothing if the reply is already OK.
   const auto on_answer = [groups_left, failure = std::make_shared<Status>(), ticket,
-                          connection = connection_.shared_from_this()](
-                             const Status& status, std::string_view answer, const state::Origin&) {
+                          connection = connection_.shared_from_this()](const Status& status,
+                                                                       std::string_view answer,
+                                                                       const state::AnswerOrigin&) {
     if (!status.ok()) {
       *failure = status;
     } else if (state::code_of(answer) == Code::kOk) {
@@ -688,12 +695,12 @@ void Client::start(GroupId group, Batch batch, Batch::Done done) {
   // The conditions of KV.TXN must never be checked against the stale data of a minority.
   batch.mode.allows_minority = batch.mode.allows_minority && batch.run.compares.empty();
   batch.done = [done = std::move(done), lock = std::move(lock)](
-                   const Status& status, const kv::Ran& ran) mutable { done(status, ran); };
+                   const Status& status, const kv::BatchResult& ran) mutable { done(status, ran); };
   pipeline_of(group).start(std::move(batch));
 }
 
 // Returns the callback that ends the current command with an encoded reply.
-Client::Answered Client::reply_to(Ticket ticket) {
+Client::Answered Client::reply_to(ReplyTicket ticket) {
   const OnUnanswered reaction =
       options_.need_log() ? OnUnanswered::kReplyWithError : OnUnanswered::kClose;
   return [this, ticket, reaction](const Status& status, std::string_view bytes) {
@@ -701,7 +708,7 @@ Client::Answered Client::reply_to(Ticket ticket) {
   };
 }
 
-void Client::finish(Ticket ticket, const Status& status, OnUnanswered reaction,
+void Client::finish(ReplyTicket ticket, const Status& status, OnUnanswered reaction,
                     UniqueFunction<void(Reply&)> write) {
   if (status.ok()) {
     return connection_.finish(ticket, write);

@@ -3,7 +3,7 @@
 // table, checks rights and limits, and passes it to a handler or on to a Raft group (README.md).
 //
 // Many commands may be in flight, but they behave as if they ran one after the other. To that end,
-// only commands of the same kind (enum Order) overlap. A command of another kind waits until
+// only commands of the same kind (enum Ordering) overlap. A command of another kind waits until
 // nothing is in flight. Writes to different groups may become visible in any order, as in Redis
 // Cluster.
 #pragma once
@@ -61,7 +61,7 @@ class Client final : public Session {
   Client(Context& context, Connection& connection);
 
   // ---- Session ----------------------------------------------------------------------------------
-  [[nodiscard]] Taken take_command(Arguments arguments) override;
+  [[nodiscard]] AcceptResult take_command(Arguments arguments) override;
   [[nodiscard]] bool send_gathered() override;
   void on_gone() override;
   void on_sweep() override;
@@ -71,7 +71,7 @@ class Client final : public Session {
   // ---- parts and state --------------------------------------------------------------------------
   [[nodiscard]] Context& context() { return context_; }
   [[nodiscard]] Connection& connection() { return connection_; }
-  [[nodiscard]] Scope& scope() { return scope_; }
+  [[nodiscard]] ClientScope& scope() { return scope_; }
   [[nodiscard]] Transaction& transaction() { return transaction_; }
   [[nodiscard]] Subscriber& subscriber() { return subscriber_; }
   [[nodiscard]] const Caller* caller() const { return scope_.caller(); }
@@ -96,11 +96,11 @@ class Client final : public Session {
   uint64_t key_watch = 0;  // the id of the connection's KV.WATCH, or 0 if it has none
 
   // ---- the current command ----------------------------------------------------------------------
-  // Like Table::find(), with a cache of the last command.
-  [[nodiscard]] Table::Entry* find(Arguments arguments, std::string& error);
+  // Like CommandTable::find(), with a cache of the last command.
+  [[nodiscard]] CommandTable::Entry* find(Arguments arguments, std::string& error);
   // Runs the command that follows a prefix such as ONCE or FENCE, with the options that the prefix
   // has set.
-  [[nodiscard]] Taken take_command_with(const CommandOptions& options, Arguments arguments);
+  [[nodiscard]] AcceptResult take_command_with(const CommandOptions& options, Arguments arguments);
   // These three return the options that a prefix (ONCE, FENCE or READ) has set for the current
   // command. The results are only valid until the command's handler returns.
   [[nodiscard]] const CommandOptions& options() const { return options_; }
@@ -111,20 +111,20 @@ class Client final : public Session {
     return {.mode = options_.mode, .caller = caller()};
   }
   // Replies with an error instead of starting the command. This aborts an open transaction.
-  Taken refuse(std::string_view error);
+  AcceptResult refuse(std::string_view error);
   void audit(std::string_view action, std::string_view outcome) const {
     scope_.audit(action, outcome);
   }
 
   // ---- tickets for kConcurrent handlers ---------------------------------------------------------
   // Each of these reserves the slot for the command's reply (a ticket). It returns nullopt if the
-  // command must wait for earlier ones; the handler must then return Taken::kLater.
-  [[nodiscard]] std::optional<Ticket> begin_read(size_t expected_bytes = kUnknownBytes);
+  // command must wait for earlier ones; the handler must then return AcceptResult::kLater.
+  [[nodiscard]] std::optional<ReplyTicket> begin_read(size_t expected_bytes = kUnknownBytes);
   // Like begin_read(), for a write. `bytes` is the size of the command's values. A very large write
   // does not overlap with other commands.
-  [[nodiscard]] std::optional<Ticket> begin_write(kv::KeyspaceId keyspace, Arguments keys,
-                                                  size_t bytes = 0);
-  [[nodiscard]] std::optional<Ticket> begin_exclusive();
+  [[nodiscard]] std::optional<ReplyTicket> begin_write(kv::KeyspaceId keyspace, Arguments keys,
+                                                       size_t bytes = 0);
+  [[nodiscard]] std::optional<ReplyTicket> begin_exclusive();
 
   // ---- commands that wait, possibly for long ----------------------------------------------------
   // Marks the current command as waiting, such as for a lock. `give_up` is called if the client
@@ -145,7 +145,7 @@ class Client final : public Session {
   // ---- for handlers that send data commands -----------------------------------------------------
   // Returns the error text if the user may not use this command with any keys, otherwise an empty
   // string.
-  [[nodiscard]] std::string rights_error(const Table::Entry& entry) const;
+  [[nodiscard]] std::string rights_error(const CommandTable::Entry& entry) const;
   // Returns the error text if the client may not run the command now, otherwise an empty string.
   [[nodiscard]] std::string command_error(const redis::Command& command, Arguments arguments);
   // These set `route` to the Raft group that owns the command's keys, or the given key. Several
@@ -172,49 +172,50 @@ class Client final : public Session {
   // Completes a command. If the status is ok, `write` writes the reply. Otherwise the client gets
   // an error. Exception: if the cluster did not respond and `reaction` is kClose, the connection is
   // closed.
-  void finish(Ticket ticket, const Status& status, OnUnanswered reaction,
+  void finish(ReplyTicket ticket, const Status& status, OnUnanswered reaction,
               UniqueFunction<void(Reply&)> write);
 
  private:
-  enum class Order : uint8_t {
+  enum class Ordering : uint8_t {
     kPipelined,  // data commands; the Pipeline of each group keeps their order
     kReads,      // kConcurrent reads
     kWrites,     // kConcurrent writes
     kExclusive,  // runs alone: no other command is in flight
   };
 
-  void audit_call(const Table::Entry& entry) const;
+  void audit_call(const CommandTable::Entry& entry) const;
   [[nodiscard]] bool must_wait_for_rights();
-  [[nodiscard]] bool must_wait_for_pause(const Row& row);
-  [[nodiscard]] Taken refuse_unknown(Arguments arguments, const std::string& error);
-  [[nodiscard]] std::string admission_error(const Table::Entry& entry, Arguments arguments);
+  [[nodiscard]] bool must_wait_for_pause(const CommandSpec& row);
+  [[nodiscard]] AcceptResult refuse_unknown(Arguments arguments, const std::string& error);
+  [[nodiscard]] std::string admission_error(const CommandTable::Entry& entry, Arguments arguments);
   [[nodiscard]] bool is_in_push_mode() const {
     return (key_watch != 0 || !subscriber_.topics().empty()) && connection_.protocol() == 2;
   }
-  void queue(Table::Entry& entry, Arguments arguments);
-  [[nodiscard]] Taken dispatch(Table::Entry& entry, Arguments arguments);
+  void queue(CommandTable::Entry& entry, Arguments arguments);
+  [[nodiscard]] AcceptResult dispatch(CommandTable::Entry& entry, Arguments arguments);
 
-  [[nodiscard]] bool may_begin(Order order) const {
-    return connection_.in_flight() == 0 || (order == order_ && order != Order::kExclusive);
+  [[nodiscard]] bool may_begin(Ordering order) const {
+    return connection_.in_flight() == 0 || (order == order_ && order != Ordering::kExclusive);
   }
-  [[nodiscard]] Ticket begin(Order order, size_t expected_bytes = 0) {
+  [[nodiscard]] ReplyTicket begin(Ordering order, size_t expected_bytes = 0) {
     ASSERT(may_begin(order), "only commands of the same kind may overlap");
     order_ = order;
     return connection_.begin(&current_->stats, expected_bytes);
   }
 
   [[nodiscard]] bool prepare(const redis::Command& command, Arguments arguments, Route& route);
-  [[nodiscard]] bool read_locally(Table::Entry& entry, Arguments arguments, GroupId group);
-  [[nodiscard]] Taken send(const Table::Entry& entry, Arguments arguments, Route route);
-  void send_alone(const Table::Entry& entry, Arguments arguments, Route route);
+  [[nodiscard]] bool read_locally(CommandTable::Entry& entry, Arguments arguments, GroupId group);
+  [[nodiscard]] AcceptResult send(const CommandTable::Entry& entry, Arguments arguments,
+                                  Route route);
+  void send_alone(const CommandTable::Entry& entry, Arguments arguments, Route route);
   void block(const redis::Command& command, Arguments arguments, Route route);
-  void stop_scripts(Ticket ticket);
-  [[nodiscard]] Answered reply_to(Ticket ticket);
+  void stop_scripts(ReplyTicket ticket);
+  [[nodiscard]] Answered reply_to(ReplyTicket ticket);
   [[nodiscard]] Pipeline& pipeline_of(GroupId group);
 
   Context& context_;
   Connection& connection_;
-  Scope scope_;
+  ClientScope scope_;
   Transaction transaction_;
   Subscriber subscriber_;
   std::vector<std::unique_ptr<Pipeline>> pipelines_;
@@ -224,17 +225,18 @@ class Client final : public Session {
   uint64_t revocations_before_wait_ = 0;
   bool is_gone_ = false;  // the client has disconnected, so no command may wait
 
-  Order order_ = Order::kExclusive;  // the kind of the commands in flight
+  Ordering order_ = Ordering::kExclusive;  // the kind of the commands in flight
   // The hash slots for which a kConcurrent write is in flight to a leader on another node. Later
   // writes to these slots wait, so that they cannot overtake a retry of that write.
   std::set<uint16_t> forwarded_slots_;
 
-  Table::Entry* current_ = nullptr;  // the last command; null if it was unknown
+  CommandTable::Entry* current_ = nullptr;  // the last command; null if it was unknown
   CommandOptions options_;
   redis::KeyUses uses_;  // a member, so that its capacity is reused
   uint64_t commands_ = 0;
-  Instant read_ended_at_;           // when the last read from the local replica ended
-  Table::Entry* cached_ = nullptr;  // the result of the last find(), for the name in cached_name_
+  Instant read_ended_at_;  // when the last read from the local replica ended
+  CommandTable::Entry* cached_ =
+      nullptr;  // the result of the last find(), for the name in cached_name_
   std::string cached_name_;
 };
 

@@ -16,7 +16,7 @@ std::string repeated(std::vector<std::string> words, const std::string& word, si
   return command_of(words);
 }
 
-void put_keys(Rig& rig, size_t count, size_t bytes) {
+void put_keys(Harness& rig, size_t count, size_t bytes) {
   for (size_t key = 0; key < count; ++key) {
     rig.kv.write(kv::Put{.key = "{t}" + std::to_string(key) + std::string(bytes, 'a')}, {},
                  [](const auto& result, const auto&) { EXPECT_TRUE(result.ok()); });
@@ -25,11 +25,11 @@ void put_keys(Rig& rig, size_t count, size_t bytes) {
 
 TEST(resp, behaviour_matches_the_transcripts) {
   testing::check_transcripts(QUORATE_TESTDATA,
-                             [] { return std::make_unique<ScriptOf<OnlyKeys>>(); });
+                             [] { return std::make_unique<ScriptOf<KvOnlyServices>>(); });
 }
 
 TEST(resp, a_flush_retries_a_step_that_a_full_log_entry_refused) {
-  Rig rig;
+  Harness rig;
   for (const char* const key : {"a", "b", "c", "d"}) {
     rig.ask(std::string("SET ") + key + " 1");
   }
@@ -40,7 +40,7 @@ TEST(resp, a_flush_retries_a_step_that_a_full_log_entry_refused) {
 }
 
 TEST(resp, the_command_table_determines_how_a_command_is_routed) {
-  Rig rig;
+  Harness rig;
   const auto routing = [&](std::vector<std::string_view> words) {
     return rig.context().table.named_by(words)->row->action.routing;
   };
@@ -61,28 +61,28 @@ TEST(resp, the_command_table_determines_how_a_command_is_routed) {
 
 TEST(resp, hits_and_misses_count_keys_whatever_the_reply_is) {
   for (const bool is_leader : {true, false}) {
-    Rig rig;
+    Harness rig;
     rig.ask("HSET {t}h f v");
     rig.ask("SET {t}s v");
     rig.groups.led = is_leader;
     EXPECT_EQ(rig.ask("HEXISTS {t}h other"), ":0\r\n");
     EXPECT_EQ(rig.ask("TTL {t}none"), ":-2\r\n");
     rig.ask("MGET {t}s {t}none {t}s");
-    EXPECT_EQ(rig.context().lookups, (redis::Lookups{3, 2})) << is_leader;
+    EXPECT_EQ(rig.context().lookups, (redis::LookupCounters{3, 2})) << is_leader;
   }
 }
 
 TEST(resp, a_read_that_is_answered_at_once_counts_in_the_latencies) {
-  Rig rig;
+  Harness rig;
   EXPECT_EQ(rig.ask("GET k"), "$-1\r\n");
   EXPECT_EQ(rig.groups.queries, 0u) << "nobody was asked";
-  const Histogram& seconds =
-      rig.metrics.histogram("quorate_resp_command_seconds", "", Unit::kNanos, {{"command", "get"}});
+  const Histogram& seconds = rig.metrics.histogram("quorate_resp_command_seconds", "",
+                                                   HistogramUnit::kNanos, {{"command", "get"}});
   EXPECT_EQ(seconds.count(), 1u);
 }
 
 TEST(resp, client_names_have_a_length_limit) {
-  Rig rig;
+  Harness rig;
   const std::string longest(limits::kRespNameBytesMax, 'n');
   EXPECT_EQ(rig.ask("CLIENT SETNAME " + longest), "+OK\r\n");
   EXPECT_EQ(rig.ask("CLIENT SETINFO LIB-NAME " + longest), "+OK\r\n");
@@ -97,7 +97,7 @@ TEST(resp, client_names_have_a_length_limit) {
 // ---- no request may exhaust the memory or block the event loop ----------------------------------
 
 TEST(resp, a_reply_of_a_handler_has_at_most_15_mib) {
-  Rig rig;
+  Harness rig;
   EXPECT_EQ(rig.peer("a").ask(repeated({"COMMAND", "INFO"}, "client", 30'000)), kReplyTooLarge);
   EXPECT_EQ(rig.peer("a").ask(repeated({"COMMAND", "DOCS"}, "client", 30'000)), kReplyTooLarge);
   put_keys(rig, 4'100, 4'000);
@@ -108,7 +108,7 @@ TEST(resp, a_reply_of_a_handler_has_at_most_15_mib) {
 }
 
 TEST(resp, the_handlers_in_one_exec_share_the_limit_of_a_reply) {
-  Rig rig;
+  Harness rig;
   for (int round = 0; round < 2; ++round) {
     rig.ask("MULTI");
     rig.ask("INCR n");
@@ -125,18 +125,18 @@ TEST(resp, the_handlers_in_one_exec_share_the_limit_of_a_reply) {
 }
 
 TEST(resp, every_command_that_runs_on_the_event_loop_has_a_limit_of_arguments) {
-  Rig rig;
+  Harness rig;
   const std::vector<std::string> words(kHandlerArgumentsMax + 1, "1");
   std::vector<std::string_view> arguments(words.begin(), words.end());
   Client& client = rig.client("a");
-  for (const Table::Entry* const entry : rig.context().table.commands()) {
-    const Row& row = *entry->row;
+  for (const CommandTable::Entry* const entry : rig.context().table.commands()) {
+    const CommandSpec& row = *entry->row;
     const Routing routing = row.action.routing;
     if (row.arity < 0 && entry->subcommands.empty() && entry->name != "kv.txn" &&
         routing != Routing::kPrefix &&
         (routing == Routing::kBlocking || !row.action.is_in_machine())) {
       arguments[0] = entry->name;
-      ASSERT_EQ(client.take_command(arguments), Session::Taken::kYes);
+      ASSERT_EQ(client.take_command(arguments), Session::AcceptResult::kYes);
       EXPECT_EQ(rig.ask("PING"),
                 "-TOOLARGE '" + entry->name + "' accepts at most 32768 arguments\r\n+PONG\r\n");
     }
@@ -145,7 +145,7 @@ TEST(resp, every_command_that_runs_on_the_event_loop_has_a_limit_of_arguments) {
 }
 
 TEST(resp, a_pattern_has_at_most_4096_bytes) {
-  Rig rig;
+  Harness rig;
   for (const std::string command :
        {"KEYS ", "SCAN 0 MATCH ", "COMMAND LIST FILTERBY PATTERN ", "CONFIG GET ", "PSUBSCRIBE "}) {
     EXPECT_TRUE(rig.ask(command + std::string(4'097, '?')).starts_with("-TOOLARGE ")) << command;
@@ -154,7 +154,7 @@ TEST(resp, a_pattern_has_at_most_4096_bytes) {
 }
 
 TEST(resp, a_scan_with_a_costly_pattern_lets_other_clients_run) {
-  Rig rig;
+  Harness rig;
   put_keys(rig, 100, 4'000);
   std::string pattern;
   while (pattern.size() < 4'000) {
@@ -169,7 +169,7 @@ TEST(resp, a_scan_with_a_costly_pattern_lets_other_clients_run) {
 }
 
 TEST(resp, a_page_of_a_scan_fits_into_a_reply_whatever_its_count_is) {
-  Rig rig;
+  Harness rig;
   constexpr size_t kKeys = 3 * limits::kScanBytesMax / 4'000;
   put_keys(rig, kKeys, 4'000);
   std::string cursor = "0";
@@ -187,7 +187,7 @@ TEST(resp, a_page_of_a_scan_fits_into_a_reply_whatever_its_count_is) {
 }
 
 TEST(resp, a_page_of_the_largest_values_fits_into_a_reply) {
-  Rig rig;
+  Harness rig;
   for (const std::string key : {"{t}a", "{t}b"}) {
     rig.peer("a").ask(command_of({"SET", key, std::string(limits::kValueBytesMax - 100, 'v')}));
   }
@@ -195,7 +195,7 @@ TEST(resp, a_page_of_the_largest_values_fits_into_a_reply) {
 }
 
 TEST(resp, nothing_is_executed_after_the_start_of_a_tls_handshake) {
-  Rig rig;
+  Harness rig;
   EXPECT_EQ(rig.ask("\r\n\x16\x03\x01 hello\r\nSET k stolen"),
             "-ERR Protocol error: control character in the first inline request\r\n");
   EXPECT_TRUE(rig.peer("a").wire().finished);

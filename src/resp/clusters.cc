@@ -222,7 +222,7 @@ void run_asking(Client&, Arguments, Reply& reply) { reply.ok(); }
 // return this error if and only if INFO and HELLO report a standalone server.
 constexpr char kNoCluster[] = "ERR This instance has cluster support disabled";
 
-template <Run kRun>
+template <ImmediateHandler kRun>
 void in_cluster(Client& client, Arguments arguments, Reply& reply) {
   if (!client.context().is_cluster(client.keyspace())) {
     return reply.error(kNoCluster);
@@ -230,8 +230,8 @@ void in_cluster(Client& client, Arguments arguments, Reply& reply) {
   kRun(client, arguments, reply);
 }
 
-template <Start kStart>
-void start_in_cluster(Client& client, Arguments arguments, Ticket ticket) {
+template <ExclusiveHandler kStart>
+void start_in_cluster(Client& client, Arguments arguments, ReplyTicket ticket) {
   if (!client.context().is_cluster(client.keyspace())) {
     return place_of(client, ticket).fail(kNoCluster);
   }
@@ -240,7 +240,7 @@ void start_in_cluster(Client& client, Arguments arguments, Ticket ticket) {
 
 constexpr uint32_t kEvenStale = kLoading | kStale;
 
-constexpr Row kClusterRows[] = {
+constexpr CommandSpec kClusterRows[] = {
     {"slots", 2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
      "Lists the ranges of slots with their nodes.", in_cluster<run_slots>},
     {"shards", 2, kEvenStale, 0, 0, 0, "cluster", "7.0.0",
@@ -264,7 +264,7 @@ constexpr Row kClusterRows[] = {
      in_cluster<run_help>},
 };
 
-constexpr Row kClusterCommands[] = {
+constexpr CommandSpec kClusterCommands[] = {
     {"cluster", -2, kEvenStale, 0, 0, 0, "cluster", "3.0.0",
      "A container for Redis Cluster commands.", kClusterRows},
     {"kv.slots", 1, kEvenStale, 0, 0, 0, "kv", "0.1.0",
@@ -279,6 +279,6 @@ constexpr Row kClusterCommands[] = {
 
 }  // namespace
 
-std::span<const Row> cluster_rows() { return kClusterCommands; }
+std::span<const CommandSpec> cluster_rows() { return kClusterCommands; }
 
 }  // namespace quorate::resp

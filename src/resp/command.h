@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Row: one command of the command table. It says how the command is parsed, routed and ordered, and
-// provides the data for COMMAND and COMMAND DOCS.
+// CommandSpec: one command of the command table. It says how the command is parsed, routed and
+// ordered, and provides the data for COMMAND and COMMAND DOCS.
 //
 // Redis's data commands run in the state machine, and row_from() derives their rows from
 // redis/command.h. Every other row names a handler function, and the handler's signature determines
@@ -47,20 +47,21 @@ enum class Routing : uint8_t {
 };
 
 // The handler of a kImmediate command.
-using Run = void (*)(Client& client, Arguments arguments, Reply& reply);
+using ImmediateHandler = void (*)(Client& client, Arguments arguments, Reply& reply);
 // The handler of a kExclusive command. `ticket` is the slot that is reserved for its reply, and the
 // handler must eventually pass it to Connection::finish().
-using Start = void (*)(Client& client, Arguments arguments, Ticket ticket);
+using ExclusiveHandler = void (*)(Client& client, Arguments arguments, ReplyTicket ticket);
 // The handler of a kConcurrent command. It reserves the slot for its reply with
 // Client::begin_read() or begin_write(). If those return nothing, it must return kLater, and is
 // called again later.
-using Pipelined = Session::Taken (*)(Client& client, Arguments arguments);
+using ConcurrentHandler = Session::AcceptResult (*)(Client& client, Arguments arguments);
 
 using enum redis::Flag;
 using redis::kReadFast;
 using redis::kStore;
 using redis::kStoreFast;
-// Flags for Row::flags in addition to those of redis::Flag. The state machine does not know them.
+// Flags for CommandSpec::flags in addition to those of redis::Flag. The state machine does not know
+// them.
 constexpr uint32_t kNotQueued = kFirstFrontendFlag;          // runs at once inside a MULTI
 constexpr uint32_t kCommitsMulti = kFirstFrontendFlag << 1;  // EXEC
 // Marks a read that the connection handles itself, such as INFO. Inside a MULTI, it runs after the
@@ -81,36 +82,39 @@ constexpr uint32_t kAnyTime = kLoading | kStale | kNoScript;
 // with limits::kBatchItemsMax items of three arguments each.
 inline constexpr size_t kHandlerArgumentsMax = 32 * 1024;
 
-struct Row;
+struct CommandSpec;
 
-// Action says how a command is run: its Routing, and its handler or subcommands. The constructors
+// Dispatch says how a command is run: its Routing, and its handler or subcommands. The constructors
 // are implicit, so that a table row only needs to name the handler.
-struct Action {
-  constexpr Action() = default;
-  constexpr explicit Action(Routing how, Pipelined handler = nullptr)
+struct Dispatch {
+  constexpr Dispatch() = default;
+  constexpr explicit Dispatch(Routing how, ConcurrentHandler handler = nullptr)
       : routing(how), pipelined(handler) {}
-  constexpr Action(Run handler) : routing(Routing::kImmediate), run(handler) {}      // NOLINT
-  constexpr Action(Start handler) : routing(Routing::kExclusive), start(handler) {}  // NOLINT
-  constexpr Action(Pipelined handler) : Action(Routing::kConcurrent, handler) {}     // NOLINT
+  constexpr Dispatch(ImmediateHandler handler)
+      : routing(Routing::kImmediate), run(handler) {}  // NOLINT
+  constexpr Dispatch(ExclusiveHandler handler)
+      : routing(Routing::kExclusive), start(handler) {}  // NOLINT
+  constexpr Dispatch(ConcurrentHandler handler)
+      : Dispatch(Routing::kConcurrent, handler) {}  // NOLINT
   template <size_t kCount>
-  constexpr Action(const Row (&rows)[kCount]) : subcommands(rows) {}  // NOLINT
+  constexpr Dispatch(const CommandSpec (&rows)[kCount]) : subcommands(rows) {}  // NOLINT
   // This constructor is for a command that has subcommands but also runs without one.
   template <size_t kCount>
-  constexpr Action(Run handler, const Row (&rows)[kCount])
+  constexpr Dispatch(ImmediateHandler handler, const CommandSpec (&rows)[kCount])
       : routing(Routing::kImmediate), run(handler), subcommands(rows) {}
 
   [[nodiscard]] bool is_in_machine() const { return routing >= Routing::kLocalRead; }
 
   Routing routing = Routing::kContainer;
-  Run run = nullptr;
-  Start start = nullptr;
-  Pipelined pipelined = nullptr;
-  std::span<const Row> subcommands = {};
+  ImmediateHandler run = nullptr;
+  ExclusiveHandler start = nullptr;
+  ConcurrentHandler pipelined = nullptr;
+  std::span<const CommandSpec> subcommands = {};
 };
 
 struct VerbCommand;
 
-struct Row {
+struct CommandSpec {
   std::string_view name;  // lower case
   int arity;              // including the name; -n means at least n
   uint32_t flags;
@@ -120,12 +124,12 @@ struct Row {
   std::string_view group;  // for COMMAND DOCS, such as "string"
   std::string_view since;  // the version of Redis that introduced the command
   std::string_view summary;
-  Action action = {};
+  Dispatch action = {};
   const VerbCommand* verb = nullptr;  // set if verb_rows() has generated this row
 };
 
 // Builds the command table entry for a data command, which the state machine executes.
-[[nodiscard]] Row row_from(const redis::Command& command);
+[[nodiscard]] CommandSpec row_from(const redis::Command& command);
 
 // ---- errors -------------------------------------------------------------------------------------
 using redis::error_text;

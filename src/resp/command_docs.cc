@@ -26,19 +26,19 @@ constexpr FlagName kFlagNames[] = {
 
 // Returns the flags of a key specification: the kind of access (RO, RW, OW for overwrite, RM for
 // remove), and the operation on the value.
-std::vector<std::string_view> uses_of(const Row& row, bool is_first_key) {
+std::vector<std::string_view> uses_of(const CommandSpec& row, bool is_first_key) {
   if (row.name.ends_with("lmove") || row.name.ends_with("rpoplpush") || row.name == "smove") {
     if (is_first_key) {
       return std::vector<std::string_view>{"RW", "access", "delete"};
     }
     return std::vector<std::string_view>{"RW", "insert"};
   }
-  struct Use {
+  struct KeyUseName {
     std::string_view name;
     std::string_view access;
     std::string_view content;
   };
-  static constexpr Use kUses[] = {
+  static constexpr KeyUseName kUses[] = {
       {"set", "OW", "update"},    {"setex", "OW", "update"}, {"psetex", "OW", "update"},
       {"mset", "OW", "update"},   {"setnx", "OW", "insert"}, {"msetnx", "OW", "insert"},
       {"append", "RW", "insert"}, {"del", "RM", "delete"},   {"unlink", "RM", "delete"},
@@ -46,7 +46,7 @@ std::vector<std::string_view> uses_of(const Row& row, bool is_first_key) {
       {"touch", "RO", ""},        {"type", "RO", ""},        {"strlen", "RO", ""},
       {"hlen", "RO", ""},         {"hstrlen", "RO", ""},     {"hexists", "RO", ""},
   };
-  for (const Use& use : kUses) {
+  for (const KeyUseName& use : kUses) {
     if (use.name == row.name) {
       if (use.content.empty()) {
         return std::vector{use.access};
@@ -60,7 +60,7 @@ std::vector<std::string_view> uses_of(const Row& row, bool is_first_key) {
   return std::vector<std::string_view>{"RO", "access"};
 }
 
-void write_uses(const Row& row, bool is_first_key, Reply& reply) {
+void write_uses(const CommandSpec& row, bool is_first_key, Reply& reply) {
   const std::vector<std::string_view> uses = uses_of(row, is_first_key);
   reply.set(uses.size());
   for (const std::string_view use : uses) {
@@ -69,7 +69,7 @@ void write_uses(const Row& row, bool is_first_key, Reply& reply) {
 }
 
 // True if the positions of the keys depend on the arguments.
-bool has_movable_keys(const Table::Entry& entry) {
+bool has_movable_keys(const CommandTable::Entry& entry) {
   // These commands have one key at a fixed position, and more keys at variable positions. They are
   // listed by name, because no field of the command table identifies them.
   constexpr std::string_view kWithFurtherKeys[] = {"georadius",  "georadiusbymember", "sort",
@@ -81,8 +81,8 @@ bool has_movable_keys(const Table::Entry& entry) {
 }
 
 // Returns the flags that COMMAND reports, adjusted to the meanings that they have in Redis.
-uint32_t reported_flags(const Table::Entry& entry) {
-  const Row& row = *entry.row;
+uint32_t reported_flags(const CommandTable::Entry& entry) {
+  const CommandSpec& row = *entry.row;
   uint32_t flags = row.action.routing == Routing::kContainer ? 0 : row.flags;
   // Do not report "noscript" if scripts can call the command. A command may be implemented both by
   // the connection and by the state machine (entry.command), and scripts call the latter.
@@ -97,7 +97,7 @@ uint32_t reported_flags(const Table::Entry& entry) {
   return flags;
 }
 
-std::vector<std::string_view> flags_of(const Table::Entry& entry) {
+std::vector<std::string_view> flags_of(const CommandTable::Entry& entry) {
   const uint32_t flags = reported_flags(entry);
   std::vector<std::string_view> names;
   if (has_movable_keys(entry)) {
@@ -115,7 +115,7 @@ std::vector<std::string_view> flags_of(const Table::Entry& entry) {
 }
 
 // Returns the ACL categories of the command.
-std::vector<std::string> categories_of(const Row& row) {
+std::vector<std::string> categories_of(const CommandSpec& row) {
   std::vector<std::string> names;
   if (row.group == "generic") {
     names.emplace_back("@keyspace");
@@ -165,7 +165,7 @@ void write_spec(std::string_view type, std::initializer_list<SpecField> fields, 
   }
 }
 
-void write_key_specs(const Row& row, Reply& reply) {
+void write_key_specs(const CommandSpec& row, Reply& reply) {
   if (row.first_key == 0) {
     reply.array(0);
     return;
@@ -181,11 +181,11 @@ void write_key_specs(const Row& row, Reply& reply) {
   write_spec("range", {{"lastkey", last}, {"keystep", row.key_step}, {"limit", 0}}, reply);
 }
 
-void write_info(const Table::Entry& entry, Reply& reply) {
+void write_info(const CommandTable::Entry& entry, Reply& reply) {
   if (reply.is_full()) {
     return;  // the connection will discard the reply
   }
-  const Row& row = *entry.row;
+  const CommandSpec& row = *entry.row;
   reply.array(10);
   reply.bulk(entry.name);
   reply.integer(row.arity);
@@ -205,12 +205,12 @@ void write_info(const Table::Entry& entry, Reply& reply) {
   reply.array(0);  // command tips, of which we have none
   write_key_specs(row, reply);
   reply.array(entry.subcommands.size());
-  for (const Table::Entry* subcommand : entry.subcommands) {
+  for (const CommandTable::Entry* subcommand : entry.subcommands) {
     write_info(*subcommand, reply);
   }
 }
 
-void write_docs(const Table::Entry& entry, Reply& reply) {
+void write_docs(const CommandTable::Entry& entry, Reply& reply) {
   if (reply.is_full()) {
     return;
   }
@@ -223,20 +223,20 @@ void write_docs(const Table::Entry& entry, Reply& reply) {
   if (has_parts) {
     reply.bulk("subcommands");
     reply.map(entry.subcommands.size());
-    for (const Table::Entry* subcommand : entry.subcommands) {
+    for (const CommandTable::Entry* subcommand : entry.subcommands) {
       write_docs(*subcommand, reply);
     }
   }
 }
 
 // Finds "name" or "name|subcommand".
-const Table::Entry* named(Table& table, std::string_view name) {
+const CommandTable::Entry* named(CommandTable& table, std::string_view name) {
   const size_t bar = name.find('|');
-  const Table::Entry* const entry = table.find(name.substr(0, bar));
+  const CommandTable::Entry* const entry = table.find(name.substr(0, bar));
   if (entry == nullptr || bar == std::string_view::npos) {
     return entry;
   }
-  for (const Table::Entry* subcommand : entry->subcommands) {
+  for (const CommandTable::Entry* subcommand : entry->subcommands) {
     if (is_word(name.substr(bar + 1), subcommand->row->name)) {
       return subcommand;
     }
@@ -247,9 +247,9 @@ const Table::Entry* named(Table& table, std::string_view name) {
 }  // namespace
 
 void run_command(Client& client, Arguments, Reply& reply) {
-  const std::vector<Table::Entry*>& commands = client.context().table.commands();
+  const std::vector<CommandTable::Entry*>& commands = client.context().table.commands();
   reply.array(commands.size());
-  for (const Table::Entry* entry : commands) {
+  for (const CommandTable::Entry* entry : commands) {
     write_info(*entry, reply);
   }
 }
@@ -265,7 +265,7 @@ void run_command_info(Client& client, Arguments arguments, Reply& reply) {
   }
   reply.array(arguments.size() - 2);
   for (const std::string_view name : arguments.subspan(2)) {
-    const Table::Entry* const entry = named(client.context().table, name);
+    const CommandTable::Entry* const entry = named(client.context().table, name);
     if (entry == nullptr) {
       reply.null();
     } else {
@@ -275,18 +275,18 @@ void run_command_info(Client& client, Arguments arguments, Reply& reply) {
 }
 
 void run_command_docs(Client& client, Arguments arguments, Reply& reply) {
-  std::vector<const Table::Entry*> wanted;
+  std::vector<const CommandTable::Entry*> wanted;
   if (arguments.size() == 2) {
-    const std::vector<Table::Entry*>& commands = client.context().table.commands();
+    const std::vector<CommandTable::Entry*>& commands = client.context().table.commands();
     wanted.assign(commands.begin(), commands.end());
   }
   for (const std::string_view name : arguments.subspan(2)) {
-    if (const Table::Entry* const entry = named(client.context().table, name)) {
+    if (const CommandTable::Entry* const entry = named(client.context().table, name)) {
       wanted.push_back(entry);
     }
   }
   reply.map(wanted.size());
-  for (const Table::Entry* entry : wanted) {
+  for (const CommandTable::Entry* entry : wanted) {
     write_docs(*entry, reply);
   }
 }
@@ -310,15 +310,15 @@ void run_command_list(Client& client, Arguments arguments, Reply& reply) {
   }
   const std::string category = "@" + wanted;
   std::vector<std::string_view> names;
-  const auto add = [&](const Table::Entry& entry) {
+  const auto add = [&](const CommandTable::Entry& entry) {
     if (!by_module && pattern->matches(entry.name) &&
         (!by_category || std::ranges::count(categories_of(*entry.row), category) > 0)) {
       names.push_back(entry.name);
     }
   };
-  for (const Table::Entry* entry : client.context().table.commands()) {
+  for (const CommandTable::Entry* entry : client.context().table.commands()) {
     add(*entry);
-    for (const Table::Entry* subcommand : entry->subcommands) {
+    for (const CommandTable::Entry* subcommand : entry->subcommands) {
       add(*subcommand);
     }
   }
@@ -333,10 +333,10 @@ namespace {
 // Implements COMMAND GETKEYS: returns the keys in `whole`, which is a command with its arguments,
 // and sets `found` to the command's table row. If the command is invalid or has no keys, it writes
 // an error reply and returns an empty list.
-std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Row*& found,
+std::vector<std::string_view> keys_of(Client& client, Arguments whole, const CommandSpec*& found,
                                       Reply& reply) {
   std::string error;
-  const Table::Entry* const entry = client.context().table.find(whole, error);
+  const CommandTable::Entry* const entry = client.context().table.find(whole, error);
   if (entry == nullptr) {
     if (client.context().table.named_by(whole) != nullptr) {
       reply.error("ERR Invalid number of arguments specified for command");
@@ -345,7 +345,7 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Row
     }
     return {};
   }
-  const Row& row = *entry->row;
+  const CommandSpec& row = *entry->row;
   found = &row;
   redis::Command plain{.name = {},
                        .arity = 0,
@@ -376,7 +376,7 @@ std::vector<std::string_view> keys_of(Client& client, Arguments whole, const Row
 }  // namespace
 
 void run_command_getkeys(Client& client, Arguments arguments, Reply& reply) {
-  const Row* row = nullptr;
+  const CommandSpec* row = nullptr;
   const std::vector<std::string_view> keys = keys_of(client, arguments.subspan(2), row, reply);
   if (!keys.empty()) {
     reply.array(keys.size());
@@ -387,7 +387,7 @@ void run_command_getkeys(Client& client, Arguments arguments, Reply& reply) {
 }
 
 void run_command_getkeysandflags(Client& client, Arguments arguments, Reply& reply) {
-  const Row* row = nullptr;
+  const CommandSpec* row = nullptr;
   const std::vector<std::string_view> keys = keys_of(client, arguments.subspan(2), row, reply);
   if (!keys.empty()) {
     reply.array(keys.size());
@@ -400,11 +400,11 @@ void run_command_getkeysandflags(Client& client, Arguments arguments, Reply& rep
 }
 
 void run_help(Client& client, Arguments arguments, Reply& reply) {
-  const Table::Entry* const entry = client.context().table.find(arguments[0]);
+  const CommandTable::Entry* const entry = client.context().table.find(arguments[0]);
   std::vector<std::string> lines;
   lines.push_back(upper_case(entry->name) +
                   " <subcommand> [<arg> [value] [opt] ...]. Subcommands are:");
-  for (const Table::Entry* subcommand : entry->subcommands) {
+  for (const CommandTable::Entry* subcommand : entry->subcommands) {
     lines.push_back(upper_case(subcommand->row->name));
     lines.push_back("    " + std::string(subcommand->row->summary));
   }

@@ -76,7 +76,7 @@ void write_auth_result(const Status& status, Reply& reply) {
 // Rejects a login while the connection has WATCHed keys. The login could switch to another
 // keyspace, in which the user may have no right to read those keys.
 void log_in_unless_watching(Client& client, const listener::Credentials& credentials,
-                            Scope::Done done) {
+                            ClientScope::Done done) {
   if (client.transaction().watched() != 0) {
     return done(
         Status(Code::kInvalidArgument, "cannot log in while keys are watched; send UNWATCH first"));
@@ -84,8 +84,8 @@ void log_in_unless_watching(Client& client, const listener::Credentials& credent
   client.scope().log_in(credentials, std::move(done));
 }
 
-void start_auth(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_auth(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   const bool has_user = arguments.size() == 3;
   const std::string_view user = has_user ? arguments[1] : "default";
   if (arguments.size() > 3) {
@@ -178,7 +178,7 @@ void write_hello(Client& client, Reply& reply) {
 
 // Applies the options of a HELLO, and writes its reply. REQUIRES: the client has logged in, or
 // access control is off.
-void greet(Client& client, const Hello& hello, Ticket ticket) {
+void greet(Client& client, const Hello& hello, ReplyTicket ticket) {
   Connection& connection = client.connection();
   if (hello.name) {
     client.attributes.name = *hello.name;
@@ -192,7 +192,7 @@ constexpr char kHelloNoAuth[] =
     "<proto> AUTH <user> <pass> option can be used to authenticate the client and select the RESP "
     "protocol version at the same time";
 
-void start_hello(Client& client, Arguments arguments, Ticket ticket) {
+void start_hello(Client& client, Arguments arguments, ReplyTicket ticket) {
   Hello hello;
   hello.protocol = client.connection().protocol();
   std::string error = parse_hello(arguments, hello);
@@ -534,7 +534,7 @@ std::vector<NodeId> nodes_to_interrupt(Client& client, const KillFilter& filter)
 // A CLIENT KILL or UNBLOCK may be forwarded to other nodes. InterruptReply adds up how many clients
 // each node has killed or unblocked, and replies with the total.
 struct InterruptReply {
-  Place place;
+  ReplyTarget place;
   bool has_old_syntax;
   size_t awaited;
   uint64_t total = 0;
@@ -558,12 +558,12 @@ struct InterruptReply {
   }
 };
 
-void start_client_interrupt(Client& client, Arguments arguments, Ticket ticket) {
+void start_client_interrupt(Client& client, Arguments arguments, ReplyTicket ticket) {
   // Limit the command's size, because it is copied for each process to which it is forwarded. Real
   // filters are far shorter.
   constexpr size_t kForwardedBytesMax = 64 * 1024;
   Context& context = client.context();
-  const Place place = place_of(client, ticket);
+  const ReplyTarget place = place_of(client, ticket);
   KillFilter filter;
   if (const std::string error = parse_interrupt(context, arguments, filter); !error.empty()) {
     return place.fail(error);
@@ -628,7 +628,7 @@ struct ClientList {
   }
 };
 
-void start_client_list(Client& client, Arguments arguments, Ticket ticket) {
+void start_client_list(Client& client, Arguments arguments, ReplyTicket ticket) {
   Context& context = client.context();
   const auto list = std::make_shared<ClientList>();
   if (const std::string error = list->parse(arguments); !error.empty()) {
@@ -674,7 +674,7 @@ void run_client_info(Client& client, Arguments, Reply& reply) {
 constexpr uint32_t kAnyAlone = kAnyTime | kNoMulti;
 constexpr uint32_t kEver = kAnyTime | kFast | kNoAuth | kNotQueued | kInPushMode;
 
-constexpr Row kClientRows[] = {
+constexpr CommandSpec kClientRows[] = {
     {"id", 2, kAnyTime, 0, 0, 0, "connection", "5.0.0", "Returns the id of this connection.",
      run_client_id},
     {"getname", 2, kAnyTime, 0, 0, 0, "connection", "2.6.9", "Returns the name of this connection.",
@@ -712,7 +712,7 @@ constexpr Row kClientRows[] = {
     {"help", 2, kAnyTime, 0, 0, 0, "connection", "5.0.0", "Lists the subcommands.", run_help},
 };
 
-constexpr Row kConnectionCommands[] = {
+constexpr CommandSpec kConnectionCommands[] = {
     {"ping", -1, kFast | kAnyTime | kInPushMode, 0, 0, 0, "connection", "1.0.0",
      "Returns PONG, or its argument.", run_ping},
     {"echo", 2, kFast | kAnyTime, 0, 0, 0, "connection", "1.0.0", "Returns its argument.",
@@ -774,6 +774,6 @@ std::string clients_for_peer(Context& context) {
   return text;
 }
 
-std::span<const Row> connection_rows() { return kConnectionCommands; }
+std::span<const CommandSpec> connection_rows() { return kConnectionCommands; }
 
 }  // namespace quorate::resp

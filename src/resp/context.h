@@ -79,7 +79,7 @@ class PerSecond {
 
 struct Context : Backend {
   // All of these must outlive the Context.
-  struct Parts {
+  struct Dependencies {
     kv::Api& kv;
     kv::Keyspaces& keyspaces;
     // The APIs of the other services, such as locks and queues.
@@ -88,21 +88,21 @@ struct Context : Backend {
     env::Timer& timer;
     Topology& topology;
     Server& server;
-    Table& table;
+    CommandTable& table;
   };
-  explicit Context(const Parts& parts)
+  explicit Context(const Dependencies& parts)
       : Backend{parts.kv, parts.keyspaces, parts.clock, parts.timer},
         services(parts.services),
         topology(parts.topology),
         server(parts.server),
         table(parts.table) {
-    on_written = [this](uint64_t connection, const Write& write) {
+    on_written = [this](uint64_t connection, const WrittenRevisions& write) {
       tracking.note_write(connection, write);
     };
   }
 
   // Adds calls of a command to the statistics of INFO and to the metrics.
-  void count_calls(Table::Entry& entry, Instant now, uint64_t count = 1) {
+  void count_calls(CommandTable::Entry& entry, Instant now, uint64_t count = 1) {
     commands += count;
     rate.add(now, count);
     entry.calls += count;
@@ -144,22 +144,22 @@ struct Context : Backend {
   std::span<const verb::AnyApi> services;
   Topology& topology;
   Server& server;
-  Table& table;
+  CommandTable& table;
 
-  Feed feed{*this, Feed::Content::kKeys};
+  ChangeFeed feed{*this, ChangeFeed::FeedContent::kKeys};
   Subscribers subscribers{*this, topology};
   Tracking tracking{*this, feed, subscribers};
   Sentinel sentinel{*this, topology, subscribers};
   WaitQueues wait_queues{feed};
   UnackedPops unacked_pops{*this};
-  Cursors cursors;
+  ScanCursors cursors;
   SlowLog slow_log;
   Monitors monitors;
   ClientPause pause{*this};
   meta::Api meta{kv.proposer()};
   kv::Watches key_watches{kv};
   listener::WaitTimer watch_timer{key_watches.loop(), clock, timer,
-                                  listener::WaitTimer::Pace::kYielding};
+                                  listener::WaitTimer::PollMode::kYielding};
   // The encoded KV.WATCH events of large changes, by group, revision and RESP version. All watchers
   // share one copy, which is freed when the last of them has sent it.
   std::map<std::tuple<GroupId, Revision, int>, std::weak_ptr<const std::string>> large_changes;

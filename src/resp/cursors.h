@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Cursors: maps the cursors of SCAN to positions.
+// ScanCursors: maps the cursors of SCAN to positions.
 //
 // A Redis cursor is a 64-bit number, but our scans need the last returned key in order to continue.
 // So each node has an LRU cache that maps its cursors to such positions. SCAN rejects an unknown
@@ -16,9 +16,9 @@
 
 namespace quorate::resp {
 
-class Cursors {
+class ScanCursors {
  public:
-  explicit Cursors(size_t size_max = limits::kRespCursorsMax) : size_max_(size_max) {}
+  explicit ScanCursors(size_t size_max = limits::kRespCursorsMax) : size_max_(size_max) {}
 
   // Sets the number of the next cursor. A node uses a different number after each restart, so that
   // a client's old cursor is not mistaken for a new one.

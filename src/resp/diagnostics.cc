@@ -27,7 +27,7 @@ constexpr char kNotKeyspaceAdmin[] =
     "NOPERM only administrators of the keyspace may use this command";
 
 // SLOWLOG and MONITOR reveal keys and values, so they need the admin and read rights for all keys.
-bool may_inspect(const Scope& scope) { return scope.may(rights::kAdmin | rights::kRead, ""); }
+bool may_inspect(const ClientScope& scope) { return scope.may(rights::kAdmin | rights::kRead, ""); }
 
 std::string shortened_word(std::string_view word) {
   if (word.size() <= kSlowWordBytesMax) {
@@ -37,22 +37,22 @@ std::string shortened_word(std::string_view word) {
          std::to_string(word.size() - kSlowWordBytesMax) + " more bytes)";
 }
 
-struct Escape {
+struct EscapedByte {
   char text[4];
   uint8_t size;
 };
 
 // How MONITOR prints each byte. This is a table because one transaction can have 16 MiB to print.
-constexpr std::array<Escape, 256> kEscapes = [] {
+constexpr std::array<EscapedByte, 256> kEscapes = [] {
   constexpr char kHex[] = "0123456789abcdef";
   constexpr std::string_view kSpecial = "\\\"\n\r\t\a\b";
   constexpr std::string_view kLetters = "\\\"nrtab";
-  std::array<Escape, 256> escapes = {};
+  std::array<EscapedByte, 256> escapes = {};
   for (size_t byte = 0; byte < escapes.size(); ++byte) {
     if (byte >= ' ' && byte <= '~') {
-      escapes[byte] = Escape{{static_cast<char>(byte)}, 1};
+      escapes[byte] = EscapedByte{{static_cast<char>(byte)}, 1};
     } else {
-      escapes[byte] = Escape{{'\\', 'x', kHex[byte / 16], kHex[byte % 16]}, 4};
+      escapes[byte] = EscapedByte{{'\\', 'x', kHex[byte / 16], kHex[byte % 16]}, 4};
     }
   }
   for (size_t at = 0; at < kSpecial.size(); ++at) {
@@ -61,7 +61,7 @@ constexpr std::array<Escape, 256> kEscapes = [] {
   return escapes;
 }();
 
-std::string monitor_line(Client& sender, const Row& row, Arguments arguments) {
+std::string monitor_line(Client& sender, const CommandSpec& row, Arguments arguments) {
   const int64_t micros = sender.context().clock.wall().micros();
   std::string line = std::to_string(micros / 1'000'000) + "." +
                      std::to_string(1'000'000 + micros % 1'000'000).substr(1) + " [" +
@@ -84,7 +84,7 @@ std::string monitor_line(Client& sender, const Row& row, Arguments arguments) {
 
 // True if the command concerns only the connection's keyspace, so that MONITOR may show it to that
 // keyspace's administrators. Locks, queues and the other services have separate rights.
-bool is_within_keyspace(const Table::Entry& entry) {
+bool is_within_keyspace(const CommandTable::Entry& entry) {
   const std::string_view group = entry.row->group;
   return entry.command != nullptr || group == "transactions" || group == "pubsub" || group == "kv";
 }
@@ -93,10 +93,10 @@ bool is_within_keyspace(const Table::Entry& entry) {
 
 void append_escaped(std::string_view word, std::string& line) {
   const size_t begin = line.size();
-  line.resize(begin + word.size() * sizeof(Escape::text));
+  line.resize(begin + word.size() * sizeof(EscapedByte::text));
   char* end = line.data() + begin;
   for (const char c : word) {
-    const Escape& escape = kEscapes[static_cast<uint8_t>(c)];
+    const EscapedByte& escape = kEscapes[static_cast<uint8_t>(c)];
     std::memcpy(end, escape.text, sizeof(escape.text));
     end += escape.size;
   }
@@ -161,7 +161,7 @@ bool Monitors::contains(Client& client) const {
 }
 
 // As in Redis, administrative commands are not shown.
-void Monitors::feed(Client& sender, const Table::Entry& entry, Arguments arguments) {
+void Monitors::feed(Client& sender, const CommandTable::Entry& entry, Arguments arguments) {
   if ((entry.row->flags & kAdmin) != 0 || entry.name == "monitor") {
     return;
   }
@@ -174,7 +174,7 @@ void Monitors::feed(Client& sender, const Table::Entry& entry, Arguments argumen
       unread_bytes > kMonitorOutputBytesMax ? unread_bytes / clients_.size() : SIZE_MAX;
   for (auto at = clients_.begin(); at != clients_.end();) {
     Client& monitor = *(at++)->second;
-    Scope& scope = monitor.scope();
+    ClientScope& scope = monitor.scope();
     Connection& connection = monitor.connection();
     scope.recheck();
     if (!may_inspect(scope) || !scope.trust_error().empty() ||
@@ -220,7 +220,7 @@ void ClientPause::set(Duration time, bool holds_reads) {
   }
 }
 
-void ClientPause::finish_at_end(Connection& connection, Ticket ticket) {
+void ClientPause::finish_at_end(Connection& connection, ReplyTicket ticket) {
   // Before the vector reallocates, try to make room by removing closed connections.
   if (waiting_.size() == waiting_.capacity()) {
     std::erase_if(waiting_, [](const auto& each) { return each.first.expired(); });
@@ -232,7 +232,7 @@ void ClientPause::finish_at_end(Connection& connection, Ticket ticket) {
 
 namespace {
 
-void pause_all_nodes(const Place& place, Duration time, bool holds_reads) {
+void pause_all_nodes(const ReplyTarget& place, Duration time, bool holds_reads) {
   Context& context = place.client().context();
   context.pause.set(time, holds_reads);
   context.topology.pause_others(time, holds_reads, [place](bool is_confirmed) {
@@ -244,7 +244,7 @@ void pause_all_nodes(const Place& place, Duration time, bool holds_reads) {
 }
 
 // A client sees the slow log entries of its keyspace. A cluster administrator sees all entries.
-bool is_shown_to(const Scope& scope, const SlowLog::Entry& entry) {
+bool is_shown_to(const ClientScope& scope, const SlowLog::Entry& entry) {
   return scope.administers() || entry.keyspace == scope.keyspace();
 }
 
@@ -268,7 +268,7 @@ void run_slowlog_get(Client& client, Arguments arguments, Reply& reply) {
   if (arguments.size() == 3 && (!parse_integer(arguments[2], wanted) || wanted < -1)) {
     return reply.error("ERR count should be greater than or equal to -1");
   }
-  const Reply::Mark start = reply.mark();
+  const Reply::Savepoint start = reply.mark();
   int64_t count = 0;
   for (const SlowLog::Entry& entry : client.context().slow_log.entries()) {
     if (count != wanted && !reply.is_full() && is_shown_to(client.scope(), entry)) {
@@ -302,7 +302,7 @@ void run_monitor(Client& client, Arguments, Reply& reply) {
   reply.ok();
 }
 
-template <Run kRun>
+template <ImmediateHandler kRun>
 void inspecting(Client& client, Arguments arguments, Reply& reply) {
   if (!may_inspect(client.scope())) {
     return reply.error(kNotKeyspaceAdmin);
@@ -314,7 +314,7 @@ void inspecting(Client& client, Arguments arguments, Reply& reply) {
   kRun(client, arguments, reply);
 }
 
-constexpr Row kSlowlogRows[] = {
+constexpr CommandSpec kSlowlogRows[] = {
     {"get", -2, kAnyTime, 0, 0, 0, "server", "2.2.12",
      "Returns the latest slow commands of this node's clients.", inspecting<run_slowlog_get>},
     {"len", 2, kAnyTime, 0, 0, 0, "server", "2.2.12", "Counts the entries of the slow log.",
@@ -324,7 +324,7 @@ constexpr Row kSlowlogRows[] = {
     {"help", 2, kAnyTime, 0, 0, 0, "server", "6.2.0", "Lists the subcommands.", run_help},
 };
 
-constexpr Row kDiagnosticCommands[] = {
+constexpr CommandSpec kDiagnosticCommands[] = {
     {"slowlog", -2, kAnyTime, 0, 0, 0, "server", "2.2.12", "A container for slow log commands.",
      kSlowlogRows},
     {"monitor", 1, kAnyTime | kNoMulti, 0, 0, 0, "server", "1.0.0",
@@ -334,8 +334,8 @@ constexpr Row kDiagnosticCommands[] = {
 
 }  // namespace
 
-void start_client_pause(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_client_pause(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   const std::string_view mode = arguments.size() == 4 ? arguments[3] : "all";
   int64_t millis = 0;
   if (arguments.size() > 4) {
@@ -353,10 +353,10 @@ void start_client_pause(Client& client, Arguments arguments, Ticket ticket) {
   }
 }
 
-void start_client_unpause(Client& client, Arguments, Ticket ticket) {
+void start_client_unpause(Client& client, Arguments, ReplyTicket ticket) {
   pause_all_nodes(place_of(client, ticket), {}, false);
 }
 
-std::span<const Row> diagnostic_rows() { return kDiagnosticCommands; }
+std::span<const CommandSpec> diagnostic_rows() { return kDiagnosticCommands; }
 
 }  // namespace quorate::resp

@@ -59,7 +59,7 @@ class Monitors {
   // Must be called before a client is destroyed.
   void remove(Client& client);
   // Shows a command to the monitors that may see it.
-  void feed(Client& sender, const Table::Entry& entry, Arguments arguments);
+  void feed(Client& sender, const CommandTable::Entry& entry, Arguments arguments);
 
   [[nodiscard]] bool empty() const { return clients_.empty(); }
   [[nodiscard]] size_t size() const { return clients_.size(); }
@@ -80,7 +80,7 @@ class ClientPause {
   // Makes a connection that CLIENT PAUSE has blocked retry its command when the pause ends. A
   // connection retries whenever a pending reply completes, so this completes the placeholder reply
   // `ticket` at that time, without any bytes. REQUIRES: is_active().
-  void finish_at_end(Connection& connection, Ticket ticket);
+  void finish_at_end(Connection& connection, ReplyTicket ticket);
 
   [[nodiscard]] bool is_active() const { return is_active_; }
   [[nodiscard]] bool holds_reads() const { return holds_reads_; }
@@ -91,7 +91,7 @@ class ClientPause {
   bool holds_reads_ = false;
   Instant end_;
   env::TimerId timer_ = {};
-  std::vector<std::pair<std::weak_ptr<Connection>, Ticket>> waiting_;
+  std::vector<std::pair<std::weak_ptr<Connection>, ReplyTicket>> waiting_;
 };
 
 // Appends `word` to `line`, with backslash escapes for quotes and for unprintable bytes.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Lists the Redis commands that have a handler in this folder. A Row is an entry of the command
-// table. A family is the set of Rows for one topic, and is defined in one source file. A handler is
-// declared here only if it is in a different file than its Row.
+// Lists the Redis commands that have a handler in this folder. A CommandSpec is an entry of the
+// command table. A family is the set of Rows for one topic, and is defined in one source file. A
+// handler is declared here only if it is in a different file than its CommandSpec.
 #pragma once
 
 #include <span>
@@ -17,21 +17,21 @@ struct Context;
 
 // Returns the command families that this folder implements (the *_rows() functions below). The
 // server adds the commands of the other services, such as locks and queues, to this list.
-[[nodiscard]] std::vector<std::span<const Row>> core_families();
+[[nodiscard]] std::vector<std::span<const CommandSpec>> core_families();
 
 // The commands of the Sentinel port.
-[[nodiscard]] std::span<const std::span<const Row>> sentinel_families();
+[[nodiscard]] std::span<const std::span<const CommandSpec>> sentinel_families();
 
-[[nodiscard]] std::span<const Row> acl_rows();
-[[nodiscard]] std::span<const Row> cluster_rows();
-[[nodiscard]] std::span<const Row> connection_rows();
-[[nodiscard]] std::span<const Row> diagnostic_rows();
-[[nodiscard]] std::span<const Row> kv_rows();
-[[nodiscard]] std::span<const Row> prefix_rows();
-[[nodiscard]] std::span<const Row> scan_rows();
-[[nodiscard]] std::span<const Row> server_rows();
-[[nodiscard]] std::span<const Row> subscriber_rows();
-[[nodiscard]] std::span<const Row> transaction_rows();
+[[nodiscard]] std::span<const CommandSpec> acl_rows();
+[[nodiscard]] std::span<const CommandSpec> cluster_rows();
+[[nodiscard]] std::span<const CommandSpec> connection_rows();
+[[nodiscard]] std::span<const CommandSpec> diagnostic_rows();
+[[nodiscard]] std::span<const CommandSpec> kv_rows();
+[[nodiscard]] std::span<const CommandSpec> prefix_rows();
+[[nodiscard]] std::span<const CommandSpec> scan_rows();
+[[nodiscard]] std::span<const CommandSpec> server_rows();
+[[nodiscard]] std::span<const CommandSpec> subscriber_rows();
+[[nodiscard]] std::span<const CommandSpec> transaction_rows();
 
 // ---- administration.cc --------------------------------------------------------------------------
 // Reads a setting that is stored in the keyspace's Raft groups (redis/messages.h).
@@ -67,20 +67,20 @@ void run_help(Client& client, Arguments arguments, Reply& reply);
 [[nodiscard]] NodeId localize_client_id(Context& context, int64_t& id);
 
 // ---- diagnostics.cc -----------------------------------------------------------------------------
-void start_client_pause(Client& client, Arguments arguments, Ticket ticket);
-void start_client_unpause(Client& client, Arguments arguments, Ticket ticket);
+void start_client_pause(Client& client, Arguments arguments, ReplyTicket ticket);
+void start_client_unpause(Client& client, Arguments arguments, ReplyTicket ticket);
 
 // ---- info.cc ------------------------------------------------------------------------------------
-void start_info(Client& client, Arguments arguments, Ticket ticket);
-void start_memory_stats(Client& client, Arguments arguments, Ticket ticket);
+void start_info(Client& client, Arguments arguments, ReplyTicket ticket);
+void start_memory_stats(Client& client, Arguments arguments, ReplyTicket ticket);
 void run_latency_histogram(Client& client, Arguments arguments, Reply& reply);
 
 // ---- scans.cc -----------------------------------------------------------------------------------
-void start_countkeysinslot(Client& client, Arguments arguments, Ticket ticket);
-void start_getkeysinslot(Client& client, Arguments arguments, Ticket ticket);
+void start_countkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket);
+void start_getkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket);
 
 // ---- pubsub/tracking_commands.cc ----------------------------------------------------------------
-void start_client_tracking(Client& client, Arguments arguments, Ticket ticket);
+void start_client_tracking(Client& client, Arguments arguments, ReplyTicket ticket);
 void run_client_caching(Client& client, Arguments arguments, Reply& reply);
 void run_client_getredir(Client& client, Arguments arguments, Reply& reply);
 void run_client_trackinginfo(Client& client, Arguments arguments, Reply& reply);

@@ -8,7 +8,7 @@
 
 namespace quorate::resp {
 
-Frontend::Frontend(const Parts& parts, Options options)
+Frontend::Frontend(const Dependencies& parts, Options options)
     : table_(parts.commands, parts.metrics, options.sentinel_names.empty()),
       server_(parts.loop, parts.clock, std::move(options.server), parts.metrics),
       context_({parts.kv, parts.keyspaces, parts.services, parts.clock, parts.timer, parts.topology,
@@ -32,7 +32,7 @@ Frontend::Frontend(const Parts& parts, Options options)
   };
   context_.on_script_calls = [this](const redis::ScriptCalls& calls) {
     const std::array words = {calls.name, calls.subcommand};
-    if (Table::Entry* const entry = context_.table.named_by(words)) {
+    if (CommandTable::Entry* const entry = context_.table.named_by(words)) {
       context_.count_calls(*entry, context_.clock.now(), calls.executed);
       entry->stats.failed += calls.failed;
       entry->rejected += calls.denied;

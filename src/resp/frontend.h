@@ -16,7 +16,7 @@ namespace quorate::resp {
 class Frontend {
  public:
   // The objects that the Frontend uses. All must outlive it. `metrics` may be null.
-  struct Parts {
+  struct Dependencies {
     listener::EventLoop loop;
     const env::Clock& clock;
     env::Timer& timer;
@@ -25,12 +25,12 @@ class Frontend {
     // The APIs of the other services, such as locks and queues.
     std::span<const verb::AnyApi> services;
     Topology& topology;
-    Table::Families commands;  // core_families(), and those of the services
+    CommandTable::Families commands;  // core_families(), and those of the services
     Metrics* metrics;
   };
   struct Options {
     ServerOptions server;
-    listener::Gate* gate = nullptr;  // null if access control is off
+    listener::Authenticator* gate = nullptr;  // null if access control is off
     std::string version;
     uint64_t process = 0;
     bool syncs_writes = true;                          // for WAITAOF
@@ -41,11 +41,11 @@ class Frontend {
     Backend::OnTimeout on_timeout = {};
     PutUser put_user = {};           // for ACL SETUSER; may be empty
     bool is_always_cluster = false;  // be a Redis Cluster even with one partition
-    // If not empty, the port is a Sentinel for masters with these names. Parts::commands must then
-    // be sentinel_families().
+    // If not empty, the port is a Sentinel for masters with these names. Dependencies::commands
+    // must then be sentinel_families().
     std::vector<std::string> sentinel_names = {};
   };
-  Frontend(const Parts& parts, Options options);
+  Frontend(const Dependencies& parts, Options options);
   ~Frontend();
   Frontend(const Frontend&) = delete;
   Frontend& operator=(const Frontend&) = delete;
@@ -66,7 +66,7 @@ class Frontend {
   [[nodiscard]] Context& context() { return context_; }
 
  private:
-  Table table_;
+  CommandTable table_;
   Server server_;
   Context context_;
 };

@@ -12,7 +12,7 @@ namespace quorate::resp {
 namespace {
 
 // Appends "name:value" lines under headings.
-class Page {
+class InfoWriter {
  public:
   void section(std::string_view title) {
     text_ += (text_.empty() ? "# " : "\r\n# ") + std::string(title) + "\r\n";
@@ -27,7 +27,7 @@ class Page {
   std::string text_;
 };
 
-struct Facts {
+struct InfoSources {
   Context& context;
   bool is_cluster = false;
   bool has_majority = true;
@@ -36,7 +36,7 @@ struct Facts {
   std::array<kv::Usage, redis::kDatabases> usage = {};  // indexed by database
 };
 
-void add_server(const Facts& facts, Page& page) {
+void add_server(const InfoSources& facts, InfoWriter& page) {
   const Context& context = facts.context;
   const ClusterView view = facts.context.topology.view();
   const auto uptime = static_cast<uint64_t>((context.clock.now() - context.begun).millis() / 1'000);
@@ -67,7 +67,7 @@ void add_server(const Facts& facts, Page& page) {
   page.line("uptime_in_days", uptime / 86'400);
 }
 
-void add_clients(const Facts& facts, Page& page) {
+void add_clients(const InfoSources& facts, InfoWriter& page) {
   page.line("connected_clients", facts.context.server.connections());
   page.line("maxclients", facts.context.server.connections_max());
   uint64_t blocked = 0;
@@ -102,7 +102,7 @@ std::string human(uint64_t bytes) {
   return quotient(bytes, scale) + kUnits[unit];
 }
 
-void add_memory(const Facts& facts, Page& page) {
+void add_memory(const InfoSources& facts, InfoWriter& page) {
   const auto add_size = [&page](const std::string& name, uint64_t bytes) {
     page.line(name, bytes);
     page.line(name + "_human", human(bytes));
@@ -126,7 +126,7 @@ void add_memory(const Facts& facts, Page& page) {
 }
 
 // Every acknowledged write is on disk, so the time of the last save is now.
-void add_persistence(const Facts& facts, Page& page) {
+void add_persistence(const InfoSources& facts, InfoWriter& page) {
   page.line("loading", uint64_t{0});
   page.line("rdb_bgsave_in_progress", uint64_t{0});
   page.line("rdb_changes_since_last_save", uint64_t{0});
@@ -137,7 +137,7 @@ void add_persistence(const Facts& facts, Page& page) {
   page.line("aof_last_write_status", "ok");
 }
 
-void add_stats(const Facts& facts, Page& page) {
+void add_stats(const InfoSources& facts, InfoWriter& page) {
   page.line("total_connections_received", facts.context.server.accepted());
   page.line("rejected_connections", facts.context.server.refused());
   page.line("total_commands_processed", facts.context.commands);
@@ -165,7 +165,7 @@ void add_stats(const Facts& facts, Page& page) {
   page.line("quorate_reads_here", facts.context.reads_here);
 }
 
-void add_replication(const Facts& facts, Page& page) {
+void add_replication(const InfoSources& facts, InfoWriter& page) {
   page.line("role", facts.has_majority ? "master" : "slave");
   if (!facts.has_majority) {
     page.line("master_host", "?");
@@ -177,7 +177,7 @@ void add_replication(const Facts& facts, Page& page) {
 }
 
 // The server has no child processes, so their CPU time is zero.
-void add_cpu(const Facts& facts, Page& page) {
+void add_cpu(const InfoSources& facts, InfoWriter& page) {
   if (facts.context.process_stats) {
     const ProcessStats stats = facts.context.process_stats();
     const auto seconds = [](Duration time) {
@@ -191,8 +191,8 @@ void add_cpu(const Facts& facts, Page& page) {
   }
 }
 
-void add_command_stats(const Facts& facts, Page& page) {
-  const auto add = [&page](const Table::Entry& entry) {
+void add_command_stats(const InfoSources& facts, InfoWriter& page) {
+  const auto add = [&page](const CommandTable::Entry& entry) {
     if (entry.calls == 0 && entry.rejected == 0) {
       return;
     }
@@ -204,21 +204,21 @@ void add_command_stats(const Facts& facts, Page& page) {
                   ".00,rejected_calls=" + std::to_string(entry.rejected) +
                   ",failed_calls=" + std::to_string(entry.stats.failed));
   };
-  for (const Table::Entry* entry : facts.context.table.commands()) {
+  for (const CommandTable::Entry* entry : facts.context.table.commands()) {
     add(*entry);
-    for (const Table::Entry* subcommand : entry->subcommands) {
+    for (const CommandTable::Entry* subcommand : entry->subcommands) {
       add(*subcommand);
     }
   }
 }
 
-void add_error_stats(const Facts& facts, Page& page) {
+void add_error_stats(const InfoSources& facts, InfoWriter& page) {
   for (const auto& [code, count] : facts.context.errors_by_code) {
     page.line("errorstat_" + code, "count=" + std::to_string(count));
   }
 }
 
-void add_sentinel(const Facts& facts, Page& page) {
+void add_sentinel(const InfoSources& facts, InfoWriter& page) {
   const std::vector<std::string> masters = facts.context.sentinel.describe_masters();
   page.line("sentinel_masters", masters.size());
   page.line("sentinel_tilt", uint64_t{0});
@@ -227,11 +227,11 @@ void add_sentinel(const Facts& facts, Page& page) {
   }
 }
 
-void add_cluster(const Facts& facts, Page& page) {
+void add_cluster(const InfoSources& facts, InfoWriter& page) {
   page.line("cluster_enabled", uint64_t{facts.is_cluster});
 }
 
-void add_keyspace(const Facts& facts, Page& page) {
+void add_keyspace(const InfoSources& facts, InfoWriter& page) {
   for (size_t db = 0; db < facts.usage.size(); ++db) {
     if (const kv::Usage& usage = facts.usage[db]; usage.keys > 0) {
       page.line("db" + std::to_string(db), "keys=" + std::to_string(usage.keys) + ",expires=" +
@@ -240,14 +240,14 @@ void add_keyspace(const Facts& facts, Page& page) {
   }
 }
 
-struct Section {
+struct InfoSection {
   std::string_view name;
   std::string_view title;
   bool by_default;
-  void (*add)(const Facts&, Page&);
+  void (*add)(const InfoSources&, InfoWriter&);
 };
 
-constexpr Section kSections[] = {
+constexpr InfoSection kSections[] = {
     {"server", "Server", true, add_server},
     {"clients", "Clients", true, add_clients},
     {"memory", "Memory", true, add_memory},
@@ -261,7 +261,7 @@ constexpr Section kSections[] = {
     {"keyspace", "Keyspace", true, add_keyspace},
 };
 
-constexpr Section kSentinelSections[] = {
+constexpr InfoSection kSentinelSections[] = {
     {"server", "Server", true, add_server},
     {"clients", "Clients", true, add_clients},
     {"cpu", "CPU", true, add_cpu},
@@ -269,7 +269,7 @@ constexpr Section kSentinelSections[] = {
     {"sentinel", "Sentinel", true, add_sentinel},
 };
 
-bool is_wanted(const Section& section, const std::vector<std::string>& words) {
+bool is_wanted(const InfoSection& section, const std::vector<std::string>& words) {
   if (words.empty()) {
     return section.by_default;
   }
@@ -282,9 +282,9 @@ bool is_wanted(const Section& section, const std::vector<std::string>& words) {
 // An INFO or MEMORY STATS command in progress. It queries the Raft groups for the key counts and
 // the eviction policy, and replies when all responses have arrived.
 struct Info {
-  Place place;
-  Facts facts;
-  std::function<void(const Facts&, Reply&)> write;
+  ReplyTarget place;
+  InfoSources facts;
+  std::function<void(const InfoSources&, Reply&)> write;
   size_t awaited = 1;
 
   void arrive() {
@@ -296,12 +296,12 @@ struct Info {
 
 // Collects the data for INFO or MEMORY STATS, and then replies by calling `write`. The key counts
 // are left out if there is no leader, or if the user may not read all keys.
-void reply_with_facts(const Place& place, bool counts_keys,
-                      std::function<void(const Facts&, Reply&)> write) {
+void reply_with_facts(const ReplyTarget& place, bool counts_keys,
+                      std::function<void(const InfoSources&, Reply&)> write) {
   Client& client = place.client();
   Context& context = client.context();
-  const Facts facts{context, context.is_cluster(client.keyspace()),
-                    context.has_majority(client.keyspace()), client.connection().port()};
+  const InfoSources facts{context, context.is_cluster(client.keyspace()),
+                          context.has_majority(client.keyspace()), client.connection().port()};
   const auto info = std::make_shared<Info>(place, facts, std::move(write));
   counts_keys = counts_keys && facts.has_majority && client.scope().has_grant();
   if (counts_keys) {
@@ -324,7 +324,7 @@ void reply_with_facts(const Place& place, bool counts_keys,
   info->arrive();
 }
 
-void write_memory_stats(const Facts& facts, Reply& reply) {
+void write_memory_stats(const InfoSources& facts, Reply& reply) {
   const Context& context = facts.context;
   const ProcessStats stats = context.process_stats ? context.process_stats() : ProcessStats();
   uint64_t keys = 0;
@@ -351,11 +351,12 @@ void write_memory_stats(const Facts& facts, Reply& reply) {
 }
 
 // Adds the command and its subcommands to `all`, except those without recorded latencies.
-void collect_latencies(const Table::Entry& entry, std::vector<const Table::Entry*>& all) {
+void collect_latencies(const CommandTable::Entry& entry,
+                       std::vector<const CommandTable::Entry*>& all) {
   if (entry.stats.seconds != nullptr && entry.stats.seconds->count() > 0) {
     all.push_back(&entry);
   }
-  for (const Table::Entry* subcommand : entry.subcommands) {
+  for (const CommandTable::Entry* subcommand : entry.subcommands) {
     collect_latencies(*subcommand, all);
   }
 }
@@ -385,23 +386,23 @@ void write_latencies(const Histogram& seconds, Reply& reply) {
 }  // namespace
 
 void run_latency_histogram(Client& client, Arguments arguments, Reply& reply) {
-  Table& table = client.context().table;
-  std::vector<const Table::Entry*> found;
+  CommandTable& table = client.context().table;
+  std::vector<const CommandTable::Entry*> found;
   // A repeated name is reported once, because thousands of histograms would block the event loop.
-  std::unordered_set<const Table::Entry*> named;
+  std::unordered_set<const CommandTable::Entry*> named;
   for (const std::string_view name : arguments.subspan(2)) {
-    if (const Table::Entry* const entry = table.find(name);
+    if (const CommandTable::Entry* const entry = table.find(name);
         entry != nullptr && named.insert(entry).second) {
       collect_latencies(*entry, found);
     }
   }
   if (arguments.size() == 2) {
-    for (const Table::Entry* entry : table.commands()) {
+    for (const CommandTable::Entry* entry : table.commands()) {
       collect_latencies(*entry, found);
     }
   }
   reply.map(found.size());
-  for (const Table::Entry* entry : found) {
+  for (const CommandTable::Entry* entry : found) {
     if (reply.is_full()) {
       return;
     }
@@ -410,31 +411,31 @@ void run_latency_histogram(Client& client, Arguments arguments, Reply& reply) {
   }
 }
 
-void start_memory_stats(Client& client, Arguments, Ticket ticket) {
+void start_memory_stats(Client& client, Arguments, ReplyTicket ticket) {
   reply_with_facts(place_of(client, ticket), true, write_memory_stats);
 }
 
-void start_info(Client& client, Arguments arguments, Ticket ticket) {
+void start_info(Client& client, Arguments arguments, ReplyTicket ticket) {
   std::vector<std::string> words;
   for (const std::string_view word : arguments.subspan(1)) {
     words.push_back(lower_case(word));
   }
-  std::span<const Section> all = kSections;
+  std::span<const InfoSection> all = kSections;
   if (client.context().is_sentinel) {
     all = kSentinelSections;
   }
-  std::vector<const Section*> sections;
+  std::vector<const InfoSection*> sections;
   bool counts_keys = false;
-  for (const Section& section : all) {
+  for (const InfoSection& section : all) {
     if (is_wanted(section, words)) {
       sections.push_back(&section);
       counts_keys = counts_keys || section.add == add_memory || section.add == add_keyspace;
     }
   }
   reply_with_facts(place_of(client, ticket), counts_keys,
-                   [sections](const Facts& facts, Reply& reply) {
-                     Page page;
-                     for (const Section* const section : sections) {
+                   [sections](const InfoSources& facts, Reply& reply) {
+                     InfoWriter page;
+                     for (const InfoSection* const section : sections) {
                        page.section(section->title);
                        section->add(facts, page);
                      }

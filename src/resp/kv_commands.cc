@@ -18,14 +18,14 @@
 namespace quorate::resp {
 namespace {
 
-using Taken = Session::Taken;
+using AcceptResult = Session::AcceptResult;
 
 // ---- options and replies ------------------------------------------------------------------------
 
 // The options of KV.SCAN, KV.FIND, KV.LIMIT and KV.WATCH.
-struct KvWords {
+struct KvArguments {
   // The options that a command supports; any other one is a syntax error.
-  enum Word : uint32_t {
+  enum OptionFlag : uint32_t {
     kBare = 1u << 0,    // NOVALUE
     kPage = 1u << 1,    // COUNT n, REV, AFTER place
     kKeys = 1u << 2,    // PREFIX key, FROM key, BELOW key
@@ -42,8 +42,8 @@ struct KvWords {
   std::optional<std::string_view> prefix = {};
   kv::ValueRange range = {};
 
-  // Parses the options from position `at` on. `known` has the Word bits of the allowed options.
-  // Returns an error text, or an empty string.
+  // Parses the options from position `at` on. `known` has the OptionFlag bits of the allowed
+  // options. Returns an error text, or an empty string.
   [[nodiscard]] std::string read(Arguments arguments, size_t at, uint32_t known);
 
  private:
@@ -55,23 +55,26 @@ struct KvWords {
 
 using Text = std::optional<std::string_view>;
 
-struct TextWord {
+struct TextOption {
   std::string_view word;
   uint32_t known;
-  Text& (*place)(KvWords& words);
+  Text& (*place)(KvArguments& words);
 };
-constexpr TextWord kTexts[] = {
-    {"after", KvWords::kPage | KvWords::kAfter, [](KvWords& it) -> Text& { return it.after; }},
-    {"prefix", KvWords::kKeys | KvWords::kAfter, [](KvWords& it) -> Text& { return it.prefix; }},
-    {"equals", KvWords::kValues, [](KvWords& it) -> Text& { return it.range.equals; }},
-    {"from", KvWords::kKeys | KvWords::kValues, [](KvWords& it) -> Text& { return it.range.from; }},
-    {"above", KvWords::kValues, [](KvWords& it) -> Text& { return it.range.above; }},
-    {"to", KvWords::kValues, [](KvWords& it) -> Text& { return it.range.to; }},
-    {"below", KvWords::kKeys | KvWords::kValues,
-     [](KvWords& it) -> Text& { return it.range.below; }},
+constexpr TextOption kTexts[] = {
+    {"after", KvArguments::kPage | KvArguments::kAfter,
+     [](KvArguments& it) -> Text& { return it.after; }},
+    {"prefix", KvArguments::kKeys | KvArguments::kAfter,
+     [](KvArguments& it) -> Text& { return it.prefix; }},
+    {"equals", KvArguments::kValues, [](KvArguments& it) -> Text& { return it.range.equals; }},
+    {"from", KvArguments::kKeys | KvArguments::kValues,
+     [](KvArguments& it) -> Text& { return it.range.from; }},
+    {"above", KvArguments::kValues, [](KvArguments& it) -> Text& { return it.range.above; }},
+    {"to", KvArguments::kValues, [](KvArguments& it) -> Text& { return it.range.to; }},
+    {"below", KvArguments::kKeys | KvArguments::kValues,
+     [](KvArguments& it) -> Text& { return it.range.below; }},
 };
 
-bool KvWords::read_flag(std::string_view word, uint32_t known) {
+bool KvArguments::read_flag(std::string_view word, uint32_t known) {
   if (is_word(word, "novalue") && (known & kBare) != 0) {
     is_bare = true;
   } else if (is_word(word, "rev") && (known & kPage) != 0) {
@@ -82,8 +85,8 @@ bool KvWords::read_flag(std::string_view word, uint32_t known) {
   return true;
 }
 
-bool KvWords::read_text(std::string_view word, std::string_view text, uint32_t known) {
-  for (const TextWord& each : kTexts) {
+bool KvArguments::read_text(std::string_view word, std::string_view text, uint32_t known) {
+  for (const TextOption& each : kTexts) {
     if (is_word(word, each.word) && (known & each.known) != 0 && !each.place(*this).has_value()) {
       each.place(*this) = text;
       return true;
@@ -92,8 +95,8 @@ bool KvWords::read_text(std::string_view word, std::string_view text, uint32_t k
   return false;
 }
 
-bool KvWords::read_number(std::string_view word, std::string_view text, uint32_t known,
-                          std::string& error) {
+bool KvArguments::read_number(std::string_view word, std::string_view text, uint32_t known,
+                              std::string& error) {
   uint64_t number = 0;
   const bool is_number = read_whole(text, number);
   if (is_word(word, "count") && (known & kPage) != 0) {
@@ -110,7 +113,7 @@ bool KvWords::read_number(std::string_view word, std::string_view text, uint32_t
 }
 
 // As in SET, a syntax error takes precedence over an invalid number.
-std::string KvWords::read(Arguments arguments, size_t at, uint32_t known) {
+std::string KvArguments::read(Arguments arguments, size_t at, uint32_t known) {
   std::string error;
   for (; at < arguments.size(); ++at) {
     const std::string_view word = arguments[at];
@@ -127,7 +130,7 @@ std::string KvWords::read(Arguments arguments, size_t at, uint32_t known) {
 }
 
 // The maximum staleness of a read in milliseconds; -1 if it is unknown.
-int64_t staleness_millis(const state::Origin& origin) {
+int64_t staleness_millis(const state::AnswerOrigin& origin) {
   if (origin.staleness >= Duration::nanos(INT64_MAX)) {
     return -1;
   }
@@ -151,9 +154,9 @@ void write_item_page(std::string_view resume, const Items& items, bool with_valu
 // Returns a completion callback for an Api call. It writes the reply, or the error, to the reply
 // slot `ticket`.
 template <class Write>
-auto finish_with(Client& client, Ticket ticket, Write write_reply) {
+auto finish_with(Client& client, ReplyTicket ticket, Write write_reply) {
   return [place = place_of(client, ticket), write_reply](const auto& answer,
-                                                         const state::Origin& origin) {
+                                                         const state::AnswerOrigin& origin) {
     place.report_if_timed_out(answer, origin);
     place.finish([&](Reply& reply) {
       if (!answer.ok()) {
@@ -175,9 +178,9 @@ struct KeyedCommand {
   std::vector<std::string_view> keys = {};
 };
 
-using SendKeyed = Taken (*)(Client& client, const KeyedCommand& command);
+using SendKeyed = AcceptResult (*)(Client& client, const KeyedCommand& command);
 
-std::optional<Ticket> begin_keyed_write(Client& client, const KeyedCommand& command) {
+std::optional<ReplyTicket> begin_keyed_write(Client& client, const KeyedCommand& command) {
   size_t bytes = 0;
   for (const std::string_view word : command.arguments) {
     bytes += word.size();
@@ -185,12 +188,12 @@ std::optional<Ticket> begin_keyed_write(Client& client, const KeyedCommand& comm
   return client.begin_write(client.database(), command.keys, bytes);
 }
 
-kv::Lifetime lifetime_from(const redis::Ttl& ttl) {
+kv::Expiration lifetime_from(const redis::Ttl& ttl) {
   switch (ttl.kind) {
     case redis::Ttl::Kind::kNone: break;
-    case redis::Ttl::Kind::kKeep: return kv::Lifetime::keep();
-    case redis::Ttl::Kind::kRelative: return kv::Lifetime::lasting(Duration::millis(ttl.millis));
-    case redis::Ttl::Kind::kAbsolute: return kv::Lifetime::until(Stamp::from_millis(ttl.millis));
+    case redis::Ttl::Kind::kKeep: return kv::Expiration::keep();
+    case redis::Ttl::Kind::kRelative: return kv::Expiration::lasting(Duration::millis(ttl.millis));
+    case redis::Ttl::Kind::kAbsolute: return kv::Expiration::until(Stamp::from_millis(ttl.millis));
   }
   return {};
 }
@@ -202,9 +205,9 @@ kv::Lifetime lifetime_from(const redis::Ttl& ttl) {
 // has the RESP version of the first attempt, so a rejected retry is resent with the other version
 // (see may_have_other_protocol()).
 struct KeyedRun {
-  Place place;
+  ReplyTarget place;
   GroupId group;
-  kv::Run run;
+  kv::RedisBatch run;
   kv::WriteOptions options;
   std::string commands = {};
   std::string lock = {};  // the lock name that options.fence points to
@@ -215,7 +218,8 @@ void propose_keyed(std::unique_ptr<KeyedRun> keyed) {
   KeyedRun& sent = *keyed;
   sent.place.client().context().kv.run(
       sent.group, sent.run, sent.options,
-      [keyed = std::move(keyed)](const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
+      [keyed = std::move(keyed)](const Result<kv::BatchResult>& ran,
+                                 const state::AnswerOrigin& origin) mutable {
         keyed->place.report_if_timed_out(ran, origin);
         if (may_have_other_protocol(keyed->options, ran.status()) &&
             !std::exchange(keyed->uses_other_protocol, true)) {
@@ -240,21 +244,22 @@ void propose_keyed(std::unique_ptr<KeyedRun> keyed) {
 }
 
 // Sends the command to its group in a request of its own, without batching it with others.
-Taken send_as_run(Client& client, const KeyedCommand& command) {
+AcceptResult send_as_run(Client& client, const KeyedCommand& command) {
   Route route;
   if (!client.add_route(command.row, command.arguments, route)) {
     return client.refuse("ERR the keys are in several groups: give them the same {tag}");
   }
-  const std::optional<Ticket> ticket = begin_keyed_write(client, command);
+  const std::optional<ReplyTicket> ticket = begin_keyed_write(client, command);
   if (!ticket.has_value()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   client.track_reads(command.row, command.uses);
-  auto keyed = std::make_unique<KeyedRun>(place_of(client, *ticket), route.group,
-                                          kv::Run{.keyspace = client.keyspace(),
-                                                  .db = client.scope().db(),
-                                                  .is_resp3 = client.connection().protocol() == 3},
-                                          client.write_options());
+  auto keyed =
+      std::make_unique<KeyedRun>(place_of(client, *ticket), route.group,
+                                 kv::RedisBatch{.keyspace = client.keyspace(),
+                                                .db = client.scope().db(),
+                                                .is_resp3 = client.connection().protocol() == 3},
+                                 client.write_options());
   keyed->run.level = client.context().active_level();
   // Use the canonical command name. The group only recognizes a retry under ONCE if its bytes are
   // the same, and the client may spell the name in another case.
@@ -265,28 +270,28 @@ Taken send_as_run(Client& client, const KeyedCommand& command) {
   keyed->lock = keyed->options.fence.lock;
   keyed->options.fence.lock = keyed->lock;
   propose_keyed(std::move(keyed));
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
 // ---- reads --------------------------------------------------------------------------------------
 
 // KV.GET key [NOVALUE]
-Taken send_get(Client& client, const KeyedCommand& command) {
+AcceptResult send_get(Client& client, const KeyedCommand& command) {
   redis::KvOptions options;
   const std::string error =
       redis::parse_kv_options(command.arguments, 2, redis::KvOptions::kNoValue, options);
   if (!error.empty()) {
     return client.refuse(error);
   }
-  const std::optional<Ticket> ticket = client.begin_read();
+  const std::optional<ReplyTicket> ticket = client.begin_read();
   if (!ticket.has_value()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   client.track_reads(command.row, command.uses);
   client.context().kv.get(
       {client.database(), command.keys.front(), options.with_value}, client.read_options(),
       [place = place_of(client, *ticket), with_value = options.with_value](
-          const Result<kv::Found>& found, const state::Origin& origin) {
+          const Result<kv::GetResult>& found, const state::AnswerOrigin& origin) {
         place.report_if_timed_out(found, origin);
         place.finish([&](Reply& reply) {
           if (!found.ok() && found.status().reason() != Reason::kNoSuchKey) {
@@ -296,17 +301,18 @@ Taken send_get(Client& client, const KeyedCommand& command) {
           redis::write_kv_get_reply(key, with_value, staleness_millis(origin), reply);
         });
       });
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
 // KV.MGET key [key ...]
-Taken send_get_many(Client& client, const KeyedCommand& command) {
-  const std::optional<Ticket> ticket = client.begin_read();
+AcceptResult send_get_many(Client& client, const KeyedCommand& command) {
+  const std::optional<ReplyTicket> ticket = client.begin_read();
   if (!ticket.has_value()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   client.track_reads(command.row, command.uses);
-  const auto write = [](const kv::Items& found, const state::Origin& origin, Reply& reply) {
+  const auto write = [](const kv::GetManyResult& found, const state::AnswerOrigin& origin,
+                        Reply& reply) {
     reply.array(found.items.size());
     for (const kv::Item& item : found.items) {
       redis::write_kv_get_reply(item.as_redis_key(), true, staleness_millis(origin), reply);
@@ -314,7 +320,7 @@ Taken send_get_many(Client& client, const KeyedCommand& command) {
   };
   client.context().kv.get_many({client.database(), command.keys}, client.read_options(),
                                finish_with(client, *ticket, write));
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
 // ---- batches, which the Api splits by group -----------------------------------------------------
@@ -323,13 +329,13 @@ template <class Verb>
 using SendBatch = void (kv::Api::*)(const Verb&, const kv::WriteOptions&, verb::DoneOf<Verb>);
 
 template <class Verb>
-Taken send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
-                 SendBatch<Verb> send) {
+AcceptResult send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
+                        SendBatch<Verb> send) {
   // CLIENT TRACKING with NOLOOP recognizes the client's own writes by their revisions. Only
-  // kv::Run, the request for general Redis commands, reports revisions, so send the batch as a Run.
-  // All keys must then be in one group. An idempotency key (ONCE) is not allowed: a retry on a
-  // connection without NOLOOP would not be sent as a Run, so the group would not recognize it as
-  // the same request.
+  // kv::RedisBatch, the request for general Redis commands, reports revisions, so send the batch as
+  // an ImmediateHandler. All keys must then be in one group. An idempotency key (ONCE) is not
+  // allowed: a retry on a connection without NOLOOP would not be sent as an ImmediateHandler, so
+  // the group would not recognize it as the same request.
   const Tracker* const tracker = client.context().tracking.find(client.connection().id());
   if (tracker != nullptr && tracker->options().is_noloop) {
     if (Route route; !client.write_options().key.none() ||
@@ -340,19 +346,19 @@ Taken send_batch(Client& client, const KeyedCommand& command, const Verb& batch,
     }
     return send_as_run(client, command);
   }
-  const std::optional<Ticket> ticket = begin_keyed_write(client, command);
+  const std::optional<ReplyTicket> ticket = begin_keyed_write(client, command);
   if (!ticket.has_value()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   const auto write = [](const typename Verb::Answer& answer, Reply& reply) {
     reply.integer(static_cast<int64_t>(answer.count));
   };
   (client.context().kv.*send)(batch, client.write_options(), finish_with(client, *ticket, write));
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
 // KV.MPUT count key value [key value ...] [options]
-Taken send_put_many(Client& client, const KeyedCommand& command) {
+AcceptResult send_put_many(Client& client, const KeyedCommand& command) {
   Arguments pairs;
   redis::KvOptions options;
   if (const std::string error = redis::parse_kv_mput(command.arguments, pairs, options);
@@ -367,13 +373,13 @@ Taken send_put_many(Client& client, const KeyedCommand& command) {
 }
 
 // KV.MDEL key [key ...]
-Taken send_delete_many(Client& client, const KeyedCommand& command) {
+AcceptResult send_delete_many(Client& client, const KeyedCommand& command) {
   return send_batch(client, command, kv::DeleteMany{client.database(), command.keys},
                     &kv::Api::delete_many);
 }
 
 // KV.MTOUCH milliseconds|PERSIST key [key ...]
-Taken send_touch_many(Client& client, const KeyedCommand& command) {
+AcceptResult send_touch_many(Client& client, const KeyedCommand& command) {
   redis::Ttl ttl;
   if (const std::string error = redis::parse_kv_mtouch(command.arguments, ttl); !error.empty()) {
     return client.refuse(error);
@@ -386,7 +392,7 @@ Taken send_touch_many(Client& client, const KeyedCommand& command) {
 // ---- the rows -----------------------------------------------------------------------------------
 
 template <SendKeyed kSend>
-Taken check_and_send(Client& client, Arguments arguments) {
+AcceptResult check_and_send(Client& client, Arguments arguments) {
   KeyedCommand command{*redis::find_command(arguments[0]), arguments};
   command.row.add_keys(arguments, command.uses);
   std::string error = redis::check_kv_keys(command.uses);
@@ -408,15 +414,15 @@ Taken check_and_send(Client& client, Arguments arguments) {
 }
 
 template <SendKeyed kSend>
-Row keyed_row(std::string_view name) {
-  Row row = row_from(*redis::find_command(name));
+CommandSpec keyed_row(std::string_view name) {
+  CommandSpec row = row_from(*redis::find_command(name));
   row.flags |= kFencedToo;
   row.action = check_and_send<kSend>;
   return row;
 }
 
 // KV.USE keyspace
-void start_use(Client& client, Arguments arguments, Ticket ticket) {
+void start_use(Client& client, Arguments arguments, ReplyTicket ticket) {
   auto done = [place = place_of(client, ticket)](const Status& status) {
     place.finish([&](Reply& reply) {
       if (status.ok()) {
@@ -441,7 +447,7 @@ constexpr uint64_t kKvPageBytesMax = limits::kScanBytesMax / 2;
 
 // Returns the reply size to reserve for a scan. A page with values may have megabytes, so this
 // reserves enough that only a few such scans can be in flight on one connection.
-size_t bytes_of(const KvWords& words) {
+size_t bytes_of(const KvArguments& words) {
   if (words.is_bare) {
     return Client::kUnknownBytes;
   }
@@ -449,17 +455,17 @@ size_t bytes_of(const KvWords& words) {
 }
 
 // KV.SCAN [options]
-Taken scan(Client& client, Arguments arguments) {
-  KvWords words;
+AcceptResult scan(Client& client, Arguments arguments) {
+  KvArguments words;
   const std::string error =
-      words.read(arguments, 1, KvWords::kPage | KvWords::kKeys | KvWords::kBare);
+      words.read(arguments, 1, KvArguments::kPage | KvArguments::kKeys | KvArguments::kBare);
   const bool has_range = words.range.from.has_value() || words.range.below.has_value();
   if (!error.empty() || (has_range && words.prefix.has_value())) {
     return client.refuse(error.empty() ? kSyntaxError : std::string_view(error));
   }
-  const std::optional<Ticket> ticket = client.begin_read(bytes_of(words));
+  const std::optional<ReplyTicket> ticket = client.begin_read(bytes_of(words));
   if (!ticket.has_value()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   const std::string prefix_end = kv::prefix_end(words.prefix.value_or(""));
   std::string behind;
@@ -477,21 +483,22 @@ Taken scan(Client& client, Arguments arguments) {
   }
   client.context().kv.scan(
       query, client.read_options(),
-      finish_with(
-          client, *ticket,
-          [bare = words.is_bare](const kv::Page& page, const state::Origin& origin, Reply& reply) {
-            write_item_page(
-                page.resume, page.items, !bare, [](const kv::Item& item) { return item; }, reply);
-            reply.integer(staleness_millis(origin));
-          }));
-  return Taken::kYes;
+      finish_with(client, *ticket,
+                  [bare = words.is_bare](const kv::ScanPage& page,
+                                         const state::AnswerOrigin& origin, Reply& reply) {
+                    write_item_page(
+                        page.resume, page.items, !bare, [](const kv::Item& item) { return item; },
+                        reply);
+                    reply.integer(staleness_millis(origin));
+                  }));
+  return AcceptResult::kYes;
 }
 
 // KV.FIND index [options]
-Taken find(Client& client, Arguments arguments) {
-  KvWords words;
+AcceptResult find(Client& client, Arguments arguments) {
+  KvArguments words;
   const std::string error =
-      words.read(arguments, 2, KvWords::kPage | KvWords::kValues | KvWords::kBare);
+      words.read(arguments, 2, KvArguments::kPage | KvArguments::kValues | KvArguments::kBare);
   if (!error.empty()) {
     return client.refuse(error);
   }
@@ -499,9 +506,9 @@ Taken find(Client& client, Arguments arguments) {
   if (!bounds.ok()) {
     return client.refuse("ERR " + bounds.status().message());
   }
-  const std::optional<Ticket> ticket = client.begin_read(bytes_of(words));
+  const std::optional<ReplyTicket> ticket = client.begin_read(bytes_of(words));
   if (!ticket.has_value()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   client.context().kv.find(
       {.keyspace = client.database(),
@@ -514,35 +521,35 @@ Taken find(Client& client, Arguments arguments) {
        .limit = words.count == 0 ? kCountDefault : words.count,
        .bytes_max = kKvPageBytesMax},
       client.read_options(),
-      finish_with(
-          client, *ticket,
-          [bare = words.is_bare](const kv::Hits& hits, const state::Origin& origin, Reply& reply) {
-            const auto item_of = [](const kv::Hit& hit) {
-              kv::Item item = hit.item;
-              item.key = hit.key();
-              return item;
-            };
-            write_item_page(hits.resume, hits.hits, !bare, item_of, reply);
-            reply.integer(staleness_millis(origin));
-          }));
-  return Taken::kYes;
+      finish_with(client, *ticket,
+                  [bare = words.is_bare](const kv::FindResult& hits,
+                                         const state::AnswerOrigin& origin, Reply& reply) {
+                    const auto item_of = [](const kv::IndexHit& hit) {
+                      kv::Item item = hit.item;
+                      item.key = hit.key();
+                      return item;
+                    };
+                    write_item_page(hits.resume, hits.hits, !bare, item_of, reply);
+                    reply.integer(staleness_millis(origin));
+                  }));
+  return AcceptResult::kYes;
 }
 
 // ---- indexes ------------------------------------------------------------------------------------
 
-constexpr auto write_changed = [](const kv::Settled& settled, Reply& reply) {
+constexpr auto write_changed = [](const kv::AdminResult& settled, Reply& reply) {
   reply.integer(settled.steps > 0 ? 1 : 0);
 };
 
 // KV.CREATEINDEX index field [UNIQUE]
-Taken create_index(Client& client, Arguments arguments) {
+AcceptResult create_index(Client& client, Arguments arguments) {
   const bool is_unique = arguments.size() == 4 && is_word(arguments[3], "unique");
   if (arguments.size() > 3 && !is_unique) {
     return client.refuse(kSyntaxError);
   }
-  const std::optional<Ticket> ticket = client.begin_write(client.database(), {});
+  const std::optional<ReplyTicket> ticket = client.begin_write(client.database(), {});
   if (!ticket.has_value()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   client.audit("kv.createindex " + std::string(arguments[1]), "asked");
   client.context().kv.create_index({.keyspace = client.database(),
@@ -551,27 +558,27 @@ Taken create_index(Client& client, Arguments arguments) {
                                     .unique = is_unique},
                                    client.write_options(),
                                    finish_with(client, *ticket, write_changed));
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
 // KV.DROPINDEX index
-Taken drop_index(Client& client, Arguments arguments) {
-  const std::optional<Ticket> ticket = client.begin_write(client.database(), {});
+AcceptResult drop_index(Client& client, Arguments arguments) {
+  const std::optional<ReplyTicket> ticket = client.begin_write(client.database(), {});
   if (!ticket.has_value()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   client.audit("kv.dropindex " + std::string(arguments[1]), "asked");
   client.context().kv.drop_index({.keyspace = client.database(), .index = arguments[1]},
                                  client.write_options(),
                                  finish_with(client, *ticket, write_changed));
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
 // KV.INDEXES
-Taken indexes(Client& client, Arguments) {
-  const std::optional<Ticket> ticket = client.begin_read();
+AcceptResult indexes(Client& client, Arguments) {
+  const std::optional<ReplyTicket> ticket = client.begin_read();
   if (!ticket.has_value()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   client.context().kv.indexes(
       {.keyspace = client.database()}, client.read_options(),
@@ -586,20 +593,20 @@ Taken indexes(Client& client, Arguments) {
           reply.field("entries", index.entries);
         }
       }));
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
 // ---- KV.TXN -------------------------------------------------------------------------------------
 
 // KV.TXN [IF ...] ... THEN n command ... [ELSE n command ...]
-Taken txn(Client& client, Arguments arguments) {
+AcceptResult txn(Client& client, Arguments arguments) {
   if (client.connection().in_flight() > 0) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
-  const auto words = std::make_shared<TxnWords>();
+  const auto words = std::make_shared<TxnArguments>();
   std::string error = words->read(arguments.subspan(1));
   Route route;
-  for (const TxnWords::Step& step : words->steps()) {
+  for (const TxnArguments::TxnCommand& step : words->steps()) {
     if (error.empty()) {
       if (client.add_route(*step.command, step.arguments, route)) {
         error = client.command_error(*step.command, step.arguments);
@@ -614,9 +621,9 @@ Taken txn(Client& client, Arguments arguments) {
   if (!error.empty()) {
     return client.refuse(error);
   }
-  const kv::Run run = words->run();
+  const kv::RedisBatch run = words->run();
   // A transaction that only reads stays out of the log, or a reader could occupy every replica.
-  const bool writes = std::ranges::any_of(words->steps(), [](const TxnWords::Step& step) {
+  const bool writes = std::ranges::any_of(words->steps(), [](const TxnArguments::TxnCommand& step) {
     return (step.command->flags & (kWrite | kMayReplicate | kRunsLua)) != 0;
   });
   client.start(route.group,
@@ -626,16 +633,16 @@ Taken txn(Client& client, Arguments arguments) {
                 .has_speculative = run.is_speculative,
                 .run = run},
                [&client, ticket = *client.begin_exclusive(), words](const Status& status,
-                                                                    const kv::Ran& ran) {
+                                                                    const kv::BatchResult& ran) {
                  client.finish(ticket, status, OnUnanswered::kReplyWithError,
-                               [&](Reply& reply) { TxnWords::write(ran, reply); });
+                               [&](Reply& reply) { TxnArguments::write(ran, reply); });
                });
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
 // ---- KV.LIMIT -----------------------------------------------------------------------------------
 
-void write_limit_result(const kv::Rated& rated, Reply& reply) {
+void write_limit_result(const kv::RateLimitResult& rated, Reply& reply) {
   reply.map(4);
   reply.field("allowed", rated.allowed ? 1 : 0);
   reply.field("tokens_left", rated.tokens_left);
@@ -644,10 +651,10 @@ void write_limit_result(const kv::Rated& rated, Reply& reply) {
 }
 
 // KV.LIMIT name burst tokens milliseconds [COST n]
-Taken limit(Client& client, Arguments arguments) {
+AcceptResult limit(Client& client, Arguments arguments) {
   kv::RateLimit command{.keyspace = client.database(), .name = arguments[1]};
-  KvWords words;
-  std::string error = words.read(arguments, 5, KvWords::kCost);
+  KvArguments words;
+  std::string error = words.read(arguments, 5, KvArguments::kCost);
   uint64_t millis = 0;
   if (!read_whole(arguments[2], command.burst) || !read_whole(arguments[3], command.tokens) ||
       !read_whole(arguments[4], millis) || millis > limits::kTtlMillisMax) {
@@ -661,13 +668,14 @@ Taken limit(Client& client, Arguments arguments) {
   if (!error.empty()) {
     return client.refuse(error);
   }
-  const std::optional<Ticket> ticket = client.begin_write(command.keyspace, {&command.name, 1});
+  const std::optional<ReplyTicket> ticket =
+      client.begin_write(command.keyspace, {&command.name, 1});
   if (!ticket.has_value()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   client.context().kv.write(command, client.write_options(),
                             finish_with(client, *ticket, write_limit_result));
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
 // ---- KV.WATCH -----------------------------------------------------------------------------------
@@ -683,7 +691,7 @@ Taken limit(Client& client, Arguments arguments) {
 
 class WatchSink final : public kv::Watches::Sink {
  public:
-  WatchSink(Connection& connection, Ticket ticket)
+  WatchSink(Connection& connection, ReplyTicket ticket)
       : connection_(connection.weak_from_this()), ticket_(ticket) {}
 
   [[nodiscard]] bool is_over() const { return is_over_; }
@@ -826,16 +834,16 @@ class WatchSink final : public kv::Watches::Sink {
   }
 
   const std::weak_ptr<Connection> connection_;
-  const Ticket ticket_;
+  const ReplyTicket ticket_;
   bool is_begun_ = false;
   bool is_over_ = false;
   bool has_sent_change_ = false;  // since the last heartbeat
 };
 
 // KV.WATCH [PREFIX key] [AFTER cursor]
-void start_kv_watch(Client& client, Arguments arguments, Ticket ticket) {
-  KvWords words;
-  std::string error = words.read(arguments, 1, KvWords::kAfter);
+void start_kv_watch(Client& client, Arguments arguments, ReplyTicket ticket) {
+  KvArguments words;
+  std::string error = words.read(arguments, 1, KvArguments::kAfter);
   if (client.key_watch != 0) {
     error = "ERR this connection already has a watch; end it with KV.UNWATCH";
   }
@@ -844,7 +852,7 @@ void start_kv_watch(Client& client, Arguments arguments, Ticket ticket) {
   }
   kv::Watches& watches = client.context().key_watches;
   const auto sink = std::make_shared<WatchSink>(client.connection(), ticket);
-  Result<kv::Watches::Spec> spec =
+  Result<kv::Watches::WatchSpec> spec =
       watches.admit(client.caller(), client.database(), words.prefix.value_or(""), words.after);
   if (!spec.ok()) {
     return sink->on_end(spec.status());
@@ -860,7 +868,7 @@ void run_kv_unwatch(Client& client, Arguments, Reply& reply) {
 
 }  // namespace
 
-std::span<const Row> kv_rows() {
+std::span<const CommandSpec> kv_rows() {
   static const std::array kRows = {
       keyed_row<send_as_run>("kv.put"),
       keyed_row<send_get>("kv.get"),
@@ -870,31 +878,36 @@ std::span<const Row> kv_rows() {
       keyed_row<send_get_many>("kv.mget"),
       keyed_row<send_delete_many>("kv.mdel"),
       keyed_row<send_touch_many>("kv.mtouch"),
-      Row{"kv.use", 2, kAnyTime, 0, 0, 0, "kv", "0.1.0", "Selects the keyspace of this connection.",
-          start_use},
-      Row{"kv.scan", -1, kReadOnly, 0, 0, 0, "kv", "0.1.0",
+      CommandSpec{"kv.use", 2, kAnyTime, 0, 0, 0, "kv", "0.1.0",
+                  "Selects the keyspace of this connection.", start_use},
+      CommandSpec{
+          "kv.scan", -1, kReadOnly, 0, 0, 0, "kv", "0.1.0",
           "Returns a page of keys in order. Options: PREFIX, FROM, BELOW, AFTER, COUNT, REV, "
           "NOVALUE.",
           scan},
-      Row{"kv.find", -2, kReadOnly, 0, 0, 0, "kv", "0.1.0",
+      CommandSpec{
+          "kv.find", -2, kReadOnly, 0, 0, 0, "kv", "0.1.0",
           "Searches a secondary index and returns a page of keys. Options: EQUALS, FROM, ABOVE, "
           "TO, BELOW, AFTER, COUNT, REV, NOVALUE.",
           find},
-      Row{"kv.createindex", -3, kWrite, 0, 0, 0, "kv", "0.1.0",
-          "Creates an index on a field of JSON values. Option: UNIQUE.", create_index},
-      Row{"kv.dropindex", 2, kWrite, 0, 0, 0, "kv", "0.1.0", "Drops an index.", drop_index},
-      Row{"kv.indexes", 1, kReadOnly, 0, 0, 0, "kv", "0.1.0", "Lists the indexes.", indexes},
-      Row{"kv.txn", -4, kWrite | kManyArguments, 0, 0, 0, "kv", "0.1.0",
+      CommandSpec{"kv.createindex", -3, kWrite, 0, 0, 0, "kv", "0.1.0",
+                  "Creates an index on a field of JSON values. Option: UNIQUE.", create_index},
+      CommandSpec{"kv.dropindex", 2, kWrite, 0, 0, 0, "kv", "0.1.0", "Drops an index.", drop_index},
+      CommandSpec{"kv.indexes", 1, kReadOnly, 0, 0, 0, "kv", "0.1.0", "Lists the indexes.",
+                  indexes},
+      CommandSpec{
+          "kv.txn", -4, kWrite | kManyArguments, 0, 0, 0, "kv", "0.1.0",
           "Compares keys and executes one of two branches atomically: IF key ..., THEN n command, "
           "ELSE n command.",
           txn},
-      Row{"kv.limit", -5, kWrite, 1, 1, 1, "kv", "0.1.0",
+      CommandSpec{
+          "kv.limit", -5, kWrite, 1, 1, 1, "kv", "0.1.0",
           "Takes tokens from a rate limiter: KV.LIMIT name burst tokens milliseconds [COST n].",
           limit},
-      Row{"kv.watch", -1, kReadOnly, 0, 0, 0, "kv", "0.1.0",
-          "Streams the changes of keys. Options: PREFIX, AFTER.", start_kv_watch},
-      Row{"kv.unwatch", 1, kNoMulti | kInPushMode, 0, 0, 0, "kv", "0.1.0",
-          "Stops the change events that KV.WATCH has started.", run_kv_unwatch},
+      CommandSpec{"kv.watch", -1, kReadOnly, 0, 0, 0, "kv", "0.1.0",
+                  "Streams the changes of keys. Options: PREFIX, AFTER.", start_kv_watch},
+      CommandSpec{"kv.unwatch", 1, kNoMulti | kInPushMode, 0, 0, 0, "kv", "0.1.0",
+                  "Stops the change events that KV.WATCH has started.", run_kv_unwatch},
   };
   return kRows;
 }

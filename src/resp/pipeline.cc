@@ -29,11 +29,12 @@ constexpr Duration kClockCheckTimeout = Duration::seconds(5);
 bool is_short_of_memory(const Status& status) { return status.reason() == Reason::kShortOfMemory; }
 
 // True if the client may not write any key of its keyspace.
-bool is_reader(const Scope& scope) {
+bool is_reader(const ClientScope& scope) {
   if (scope.caller() == nullptr || scope.may(rights::kWrite, "")) {
     return false;
   }
-  const Caller::Place place{static_cast<uint8_t>(state::ServiceId::kKv), scope.keyspace().value()};
+  const Caller::AccessScope place{static_cast<uint8_t>(state::ServiceId::kKv),
+                                  scope.keyspace().value()};
   return std::ranges::none_of(scope.caller()->grants_in(place), [](const Caller::Grant* grant) {
     return (grant->rights & rights::kWrite) != 0;
   });
@@ -86,7 +87,7 @@ bool Pipeline::has_room(const redis::Command& command, Arguments arguments, uint
 }
 
 void Pipeline::add(const redis::Command& command, Arguments arguments, uint16_t slot,
-                   Ticket ticket) {
+                   ReplyTicket ticket) {
   ASSERT(next_.tickets.size() < kRunCommandsMax);
   ASSERT(next_.tickets.empty() || next_.tickets.back() < ticket, "commands must keep their order");
   if (next_.tickets.empty()) {
@@ -208,7 +209,7 @@ void Pipeline::send() {
   options.session = session;
   options.caller = scope_.caller();
   const bool writes = sent_.writes || is_once || !options.fence.none();
-  kv::Run& run = sent_.run;
+  kv::RedisBatch& run = sent_.run;
   // A reader's commands can need the log too, after ONCE, or because SORT counts as a write. Only
   // the leader runs them, so that a reader cannot occupy every replica.
   run.is_speculative = writes && (sent_.has_speculative || is_reader(scope_));
@@ -221,18 +222,19 @@ void Pipeline::send() {
   run.seed = is_once ? 0 : backend_.random() >> 40;
   // While memory is short, a script is run but undone if it adds data. Refusing all scripts would
   // also stop those that release a lock or drain a queue.
-  run.growth = kv::Run::Growth::kAny;
+  run.growth = kv::RedisBatch::GrowthPolicy::kAny;
   if (run.is_speculative && !is_once && backend_.is_short_of_memory()) {
-    run.growth = backend_.kv.proposer().has_memory_reserve() ? kv::Run::Growth::kToDrain
-                                                             : kv::Run::Growth::kNone;
+    run.growth = backend_.kv.proposer().has_memory_reserve()
+                     ? kv::RedisBatch::GrowthPolicy::kToDrain
+                     : kv::RedisBatch::GrowthPolicy::kNone;
   }
   run.commands = sent_.commands;
   // A retry with ONCE has the same user, but may come from another address.
   run.client = run.is_speculative && !is_once ? connection_.peer() : std::string_view();
   run.user = run.is_speculative && options.caller ? options.caller->name() : std::string_view();
   run.access = backend_.kv.access_of(options.caller, run.keyspace, sent_.slot, run.is_speculative);
-  auto done = [this, owner = connection_.shared_from_this()](const Result<kv::Ran>& ran,
-                                                             const state::Origin&) {
+  auto done = [this, owner = connection_.shared_from_this()](const Result<kv::BatchResult>& ran,
+                                                             const state::AnswerOrigin&) {
     if (ran.ok()) {
       on_answer(*ran);
     } else {
@@ -262,7 +264,7 @@ bool Pipeline::send_as_put(SessionId session) {
   }
   backend_.kv.write_to(group_, put, {.session = session},
                        [this, owner = connection_.shared_from_this()](
-                           const Result<kv::Written>& written, const state::Origin&) {
+                           const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
                          if (!written.ok()) {
                            return on_failure(written.status());
                          }
@@ -292,7 +294,7 @@ void Pipeline::note_write(Revision first, Revision last) {
   }
 }
 
-void Pipeline::note_script_calls(const kv::Ran& ran) {
+void Pipeline::note_script_calls(const kv::BatchResult& ran) {
   const auto audit = [this](std::string_view name, std::string_view outcome) {
     scope_.audit(std::string(name) + " " + scope_.keyspace_name() + " in a script", outcome);
   };
@@ -309,22 +311,24 @@ void Pipeline::note_script_calls(const kv::Ran& ran) {
   }
 }
 
-void Pipeline::on_answer(const kv::Ran& ran) {
+void Pipeline::on_answer(const kv::BatchResult& ran) {
   ASSERT(state_ == State::kSent && deadline_ != Instant::never());
   note_write(ran.first_revision, ran.revision);
   note_script_calls(ran);
-  if (sent_.is_probe && ran.end == kv::Ran::End::kWrites) {
+  if (sent_.is_probe && ran.end == kv::BatchResult::Outcome::kWrites) {
     return end_batch(Status(), ran);
   }
-  const bool needs_log = ran.end == kv::Ran::End::kWrites || ran.end == kv::Ran::End::kTooLong;
+  const bool needs_log =
+      ran.end == kv::BatchResult::Outcome::kWrites || ran.end == kv::BatchResult::Outcome::kTooLong;
   if (needs_log && ran.sizes.empty()) {
     // A read-only query stops at a command that needs to write or takes too long. Here that was the
     // first command, so resend the batch as a write. Mark a slow read as speculative: the leader
     // then runs it in time slices, and logs only its effects, of which there are none. Blocking
     // commands are the exception, because a speculative pop could not be put back.
     sent_.writes = true;
-    sent_.has_speculative = sent_.has_speculative || (ran.end == kv::Ran::End::kTooLong &&
-                                                      sent_.run.kind != kv::Run::Kind::kBlocking);
+    sent_.has_speculative =
+        sent_.has_speculative || (ran.end == kv::BatchResult::Outcome::kTooLong &&
+                                  sent_.run.kind != kv::RedisBatch::Kind::kBlocking);
     // Each attempt scans the arguments several times, so a large batch yields to others first.
     if (sent_.commands.size() > kRunBytesMax) {
       return send_later(kRetryPauseStep);
@@ -336,7 +340,7 @@ void Pipeline::on_answer(const kv::Ran& ran) {
   if (uses_other_protocol_) {
     ASSERT(sent_.tickets.empty(), "a command with ONCE must be sent alone");
     const std::string replies = convert_replies(ran.replies, connection_.protocol());
-    kv::Ran converted = ran;
+    kv::BatchResult converted = ran;
     converted.replies = replies;
     return end_batch(Status(), converted);
   }
@@ -369,7 +373,7 @@ void Pipeline::report_if_slow(size_t count) {
 }
 
 // Writes the replies, and removes their commands from the batch.
-void Pipeline::deliver(const kv::Ran& ran) {
+void Pipeline::deliver(const kv::BatchResult& ran) {
   const size_t count = std::min(ran.sizes.size(), sent_.tickets.size());
   std::string_view replies = ran.replies;
   for (size_t at = 0; at < count; ++at) {
@@ -387,25 +391,25 @@ void Pipeline::deliver(const kv::Ran& ran) {
   }
 }
 
-bool is_timeout_conclusive(const Caller* caller, Subject subject) {
+bool is_timeout_conclusive(const Caller* caller, RequestKind subject) {
   const auto allows_writes = [subject](const Caller::Grant& grant) {
     const bool is_for_keys = grant.service == static_cast<uint8_t>(state::ServiceId::kKv);
-    return (grant.rights & rights::kWrite) != 0 &&
-           (grant.service == Caller::kEveryService || is_for_keys == (subject == Subject::kKeys));
+    return (grant.rights & rights::kWrite) != 0 && (grant.service == Caller::kEveryService ||
+                                                    is_for_keys == (subject == RequestKind::kKeys));
   };
-  return subject != Subject::kCache &&
+  return subject != RequestKind::kCache &&
          (caller == nullptr || std::ranges::any_of(caller->grants(), allows_writes));
 }
 
-void report_failure(Backend& backend, const Scope& scope, const FailedRequest& request,
+void report_failure(Backend& backend, const ClientScope& scope, const FailedRequest& request,
                     const Status& status) {
-  if (row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
+  if (row_of(status.code()).retry != RetrySafety::kNo && !is_short_of_memory(status) &&
       backend.on_timeout) {
     // Any client can cause its own refusals, and a reader must not be able to make nodes unready.
     backend.on_timeout(request.group, request.begun, scope.caller(),
                        status.code() == Code::kResourceExhausted ||
                            !is_timeout_conclusive(scope.caller(), request.subject) ||
-                           (request.subject == Subject::kKeys && is_reader(scope)));
+                           (request.subject == RequestKind::kKeys && is_reader(scope)));
   }
 }
 
@@ -416,7 +420,7 @@ void Pipeline::on_failure(const Status& status) {
     return send();
   }
   const bool was_not_executed =
-      row_of(status.code()).retry == Retry::kSafe && !is_short_of_memory(status);
+      row_of(status.code()).retry == RetrySafety::kSafe && !is_short_of_memory(status);
   if (was_not_executed && backend_.clock.now() < deadline_ && !connection_.is_closed()) {
     return send_later(std::min(kRetryPauseStep * retries_++, kRetryPauseMax));
   }
@@ -435,13 +439,13 @@ void Pipeline::on_failure(const Status& status) {
     // Drop the queued commands too: they must not overtake a batch that may still be applied.
     next_ = {};
   }
-  for (const Ticket ticket : sent_.tickets) {
+  for (const ReplyTicket ticket : sent_.tickets) {
     connection_.finish(ticket, [&](Reply& reply) { write_failure(status, reply); });
   }
   end_batch(status, {});
 }
 
-void Pipeline::end_batch(const Status& status, const kv::Ran& ran) {
+void Pipeline::end_batch(const Status& status, const kv::BatchResult& ran) {
   ASSERT(state_ == State::kSent);
   state_ = State::kIdle;
   if (sent_.done) {
@@ -466,7 +470,7 @@ void Pipeline::end_batch(const Status& status, const kv::Ran& ran) {
 // connection is closed, as if a Redis server had failed. Rejections for overload or lack of memory
 // are excluded: the client must see these errors, or it would reconnect and resend the command.
 bool is_unanswered(const Status& status) {
-  return row_of(status.code()).retry != Retry::kNo && !is_short_of_memory(status) &&
+  return row_of(status.code()).retry != RetrySafety::kNo && !is_short_of_memory(status) &&
          status.reason() != Reason::kOverloaded;
 }
 

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Pipeline: sends the data commands of one connection to one group, in order.
 //
-// Commands are sent in batches, each as one kv::Run request. At most one Run is in flight, so the
-// commands keep their order even if the leader changes. Commands that arrive meanwhile go into the
-// next Run.
+// Commands are sent in batches, each as one kv::RedisBatch request. At most one ImmediateHandler is
+// in flight, so the commands keep their order even if the leader changes. Commands that arrive
+// meanwhile go into the next ImmediateHandler.
 //
 //            flush(), start()              safe failure, replies remain, or slow reader
 //   kIdle  ------------------>  kSent  ------------------------------------------------>  kPaused
@@ -40,9 +40,9 @@ struct Route {
   bool has_keys = false;  // if false, any group can run the command
 };
 
-// Redis commands that are sent to a group together, as one kv::Run.
+// Redis commands that are sent to a group together, as one kv::RedisBatch.
 struct Batch {
-  using Done = UniqueFunction<void(const Status&, const kv::Ran&)>;
+  using Done = UniqueFunction<void(const Status&, const kv::BatchResult&)>;
 
   void add(const redis::Command& command, Arguments arguments);
 
@@ -53,12 +53,13 @@ struct Batch {
   bool is_put = false;  // its last command is a SET without options
   // Replies must be sent in command order, so each command has a ticket that reserves its position.
   // Set only for a batch that Pipeline::add() has collected.
-  std::vector<Ticket> tickets = {};
-  Instant permitted_at = {};  // Scope::checked_at() when the first of these commands was accepted
+  std::vector<ReplyTicket> tickets = {};
+  Instant permitted_at =
+      {};  // ClientScope::checked_at() when the first of these commands was accepted
   // Receives the result of a batch that was passed to Pipeline::start(). The callback must own the
   // data that `run` and `options` point to.
   Done done = {};
-  kv::Run run = {};  // the caller sets the kind, the conditions and the pop id
+  kv::RedisBatch run = {};  // the caller sets the kind, the conditions and the pop id
   kv::WriteOptions options = {};
   state::ReadMode mode = {};
   // A batch that is sent as a read may turn out to need a write, as when a BLPOP finds an element.
@@ -69,12 +70,12 @@ struct Batch {
 
 class Pipeline {
  public:
-  // The connection must own the Pipeline and the Scope.
-  Pipeline(Backend& backend, Connection& connection, Scope& scope, GroupId group)
+  // The connection must own the Pipeline and the ClientScope.
+  Pipeline(Backend& backend, Connection& connection, ClientScope& scope, GroupId group)
       : backend_(backend), connection_(connection), scope_(scope), group_(group) {}
 
   // Adds a command to the batch that flush() sends next. REQUIRES: has_room().
-  void add(const redis::Command& command, Arguments arguments, uint16_t slot, Ticket ticket);
+  void add(const redis::Command& command, Arguments arguments, uint16_t slot, ReplyTicket ticket);
   // Sends the commands that add() has collected, unless a batch is still in flight. Returns true if
   // it has sent them.
   bool flush();
@@ -100,16 +101,16 @@ class Pipeline {
   [[nodiscard]] bool send_as_put(SessionId session);
   void send_later(Duration pause);
   void note_write(Revision first, Revision last);
-  void note_script_calls(const kv::Ran& ran);
-  void on_answer(const kv::Ran& ran);
+  void note_script_calls(const kv::BatchResult& ran);
+  void on_answer(const kv::BatchResult& ran);
   void report_if_slow(size_t count);
   void on_failure(const Status& status);
-  void deliver(const kv::Ran& ran);
-  void end_batch(const Status& status, const kv::Ran& ran);
+  void deliver(const kv::BatchResult& ran);
+  void end_batch(const Status& status, const kv::BatchResult& ran);
 
   Backend& backend_;
   Connection& connection_;
-  Scope& scope_;
+  ClientScope& scope_;
   const GroupId group_;
 
   State state_ = State::kIdle;
@@ -117,23 +118,24 @@ class Pipeline {
   Batch next_;
   std::vector<Batch> started_;  // batches from start() that wait until sent_ is answered
   int64_t retries_ = 0;
-  uint64_t revocations_ = 0;  // Scope::revocations() at the first attempt of a batch from start()
-  Instant deadline_;          // when to stop retrying; never() before the first attempt
+  uint64_t revocations_ =
+      0;              // ClientScope::revocations() at the first attempt of a batch from start()
+  Instant deadline_;  // when to stop retrying; never() before the first attempt
   bool uses_other_protocol_ = false;  // sent_ is being retried with the other RESP version
 };
 
-enum class Subject : uint8_t { kKeys, kService, kCache };
+enum class RequestKind : uint8_t { kKeys, kService, kCache };
 // True if a timeout of this request shows a problem of the cluster, whatever else the user is
 // doing. That is not so for a user who may only read the subject, or for the cache, whose backing
 // store may be down. `caller` may be null.
-[[nodiscard]] bool is_timeout_conclusive(const Caller* caller, Subject subject);
+[[nodiscard]] bool is_timeout_conclusive(const Caller* caller, RequestKind subject);
 struct FailedRequest {
   GroupId group;
   Instant begun;
-  Subject subject = Subject::kKeys;
+  RequestKind subject = RequestKind::kKeys;
 };
 // Calls Backend::on_timeout if the request has failed for a temporary cause.
-void report_failure(Backend& backend, const Scope& scope, const FailedRequest& request,
+void report_failure(Backend& backend, const ClientScope& scope, const FailedRequest& request,
                     const Status& status);
 
 // True if the status means that the cluster gave no definite answer to a request, for example

@@ -19,7 +19,7 @@ class PipelineTest : public ::testing::Test {
   }
   std::string received() { return rig_.peer("a").hear(); }
 
-  Rig rig_;
+  Harness rig_;
   TwoGroups& groups_ = rig_.groups;
   Client& client_ = rig_.client("a");
   Pipeline pipeline_{rig_.context(), client_.connection(), client_.scope(),
@@ -47,7 +47,7 @@ std::string append_of(size_t bytes) {
 }
 
 TEST_F(PipelineTest, commands_in_flight_count_in_the_budget_for_input_even_after_a_disconnection) {
-  listener::ByteShare others = rig_.frontend.server().input_share();
+  listener::ByteReservation others = rig_.frontend.server().input_share();
   ASSERT_TRUE(others.hold(listener::ByteBudget::kBytesMax - 300'000));
   groups_.holds = true;
   rig_.peer("open").say(append_of(100'000));
@@ -63,7 +63,7 @@ TEST_F(PipelineTest, commands_in_flight_count_in_the_budget_for_input_even_after
 }
 
 TEST_F(PipelineTest, a_pipeline_waits_for_its_replies_if_the_budget_for_input_is_used_up) {
-  listener::ByteShare others = rig_.frontend.server().input_share();
+  listener::ByteReservation others = rig_.frontend.server().input_share();
   ASSERT_TRUE(others.hold(listener::ByteBudget::kBytesMax + listener::ByteBudget::kFreeBytes));
   groups_.holds = true;
   for (int count = 0; count < 100; ++count) {
@@ -144,7 +144,7 @@ TEST_F(PipelineTest, started_batches_run_one_after_the_other) {
   groups_.holds = true;
   std::string replies;
   for (const std::string_view step : {"1", "10"}) {
-    Batch batch{.done = [&](const Status&, const kv::Ran& ran) { replies += ran.replies; }};
+    Batch batch{.done = [&](const Status&, const kv::BatchResult& ran) { replies += ran.replies; }};
     batch.add(*redis::find_command("incrby"),
               std::vector<std::string_view>{"incrby", "{t}n", step});
     pipeline_.start(std::move(batch));

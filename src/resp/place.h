@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Place: says where the reply to a command in flight must go: the connection, and the reply slot
-// (ticket) in it. A callback captures a Place to reply later, and thereby keeps the Client alive.
+// ReplyTarget: says where the reply to a command in flight must go: the connection, and the reply
+// slot (ticket) in it. A callback captures a ReplyTarget to reply later, and thereby keeps the
+// Client alive.
 #pragma once
 
 #include <memory>
@@ -11,9 +12,9 @@
 
 namespace quorate::resp {
 
-struct Place {
+struct ReplyTarget {
   std::shared_ptr<Connection> connection;
-  Ticket ticket;
+  ReplyTicket ticket;
 
   template <class Write>
   void finish(Write&& write) const {
@@ -28,8 +29,8 @@ struct Place {
   // Lets a failure count for the node's readiness. Call it before finish() with the result of each
   // read that does not block. The node itself reports ordinary writes.
   template <class T>
-  void report_if_timed_out(const Result<T>& result, const state::Origin& origin,
-                           Subject subject = Subject::kKeys) const {
+  void report_if_timed_out(const Result<T>& result, const state::AnswerOrigin& origin,
+                           RequestKind subject = RequestKind::kKeys) const {
     if (!result.ok() && !origin.node.none() && connection->is_awaited(ticket)) {
       report_failure(client().context(), client().scope(),
                      {origin.group, connection->begun_at(ticket), subject}, result.status());
@@ -44,7 +45,7 @@ struct Place {
   [[nodiscard]] Client& client() const { return client_of(*connection); }
 };
 
-[[nodiscard]] inline Place place_of(Client& client, Ticket ticket) {
+[[nodiscard]] inline ReplyTarget place_of(Client& client, ReplyTicket ticket) {
   return {client.connection().shared_from_this(), ticket};
 }
 

@@ -14,21 +14,21 @@ namespace {
 constexpr size_t kOnceIdBytesMax = 256;
 constexpr uint64_t kOnceAgeMillisMax = 24 * 3'600 * 1'000;
 
-bool is_on_keys(const Row& row) {
+bool is_on_keys(const CommandSpec& row) {
   return row.action.is_in_machine() || row.action.routing == Routing::kConcurrent;
 }
 
 // True if the command accepts the prefix ONCE, which is only useful for writes. After FENCE, even a
 // read counts as a write, because it records the fencing token. Only commands on keys accept ONCE
 // and FENCE together; lock commands, for example, do not.
-bool may_follow_once(const Row& row, bool is_fenced) {
+bool may_follow_once(const CommandSpec& row, bool is_fenced) {
   if (is_on_keys(row)) {
     return (row.flags & (kWrite | kMayReplicate)) != 0 || is_fenced;
   }
   return (row.flags & kOnceToo) != 0 && !is_fenced;
 }
 
-bool may_follow_fence(const Row& row) {
+bool may_follow_fence(const CommandSpec& row) {
   return row.action.is_in_machine() || (row.flags & kFencedToo) != 0 ||
          (is_on_keys(row) && (row.flags & kWrite) != 0);
 }
@@ -36,7 +36,7 @@ bool may_follow_fence(const Row& row) {
 // ONCE id [AGE ms] command: runs the command at most once. A retry with the same id gets the first
 // reply again. AGE is the time since the first attempt. The cluster keeps ids for a limited time,
 // so a retry fails if it is so old that its id may have been discarded.
-Session::Taken run_once(Client& client, Arguments arguments) {
+Session::AcceptResult run_once(Client& client, Arguments arguments) {
   const std::string_view id = arguments[1];
   Arguments command = arguments.subspan(2);
   uint64_t age = 0;
@@ -52,7 +52,7 @@ Session::Taken run_once(Client& client, Arguments arguments) {
                          " bytes");
   }
   std::string error;
-  const Table::Entry* const entry = client.find(command, error);
+  const CommandTable::Entry* const entry = client.find(command, error);
   if (entry == nullptr) {
     return client.refuse(error);
   }
@@ -77,7 +77,7 @@ Session::Taken run_once(Client& client, Arguments arguments) {
 // FENCE lock token [DOMAIN n] command: protects keys from a client that has lost its lock. The
 // command is rejected if its Raft group has already received a larger fencing token of that lock.
 // `command` must be a command on keys, a ONCE, or an EXEC.
-Session::Taken run_fence(Client& client, Arguments arguments) {
+Session::AcceptResult run_fence(Client& client, Arguments arguments) {
   Arguments command = arguments.subspan(3);
   uint64_t token = 0;
   uint32_t domain = 0;
@@ -94,7 +94,7 @@ Session::Taken run_fence(Client& client, Arguments arguments) {
     return client.refuse("ERR " + status.message());
   }
   std::string error;
-  const Table::Entry* const entry = client.find(command, error);
+  const CommandTable::Entry* const entry = client.find(command, error);
   if (entry == nullptr) {
     return client.refuse(error);
   }
@@ -109,7 +109,7 @@ Session::Taken run_fence(Client& client, Arguments arguments) {
 }
 
 // READ LINEARIZABLE | FOLLOWER | BOUNDED ms | EVENTUAL command: sets the consistency level.
-Session::Taken run_read(Client& client, Arguments arguments) {
+Session::AcceptResult run_read(Client& client, Arguments arguments) {
   // In the order of state::Consistency.
   static constexpr std::string_view kLevels[] = {"linearizable", "follower", "bounded", "eventual"};
   const auto* const level = std::ranges::find_if(
@@ -128,7 +128,7 @@ Session::Taken run_read(Client& client, Arguments arguments) {
     return client.refuse("ERR READ takes LINEARIZABLE, FOLLOWER, BOUNDED milliseconds or EVENTUAL");
   }
   std::string error;
-  const Table::Entry* const entry = client.find(command, error);
+  const CommandTable::Entry* const entry = client.find(command, error);
   if (entry == nullptr) {
     return client.refuse(error);
   }
@@ -138,23 +138,23 @@ Session::Taken run_read(Client& client, Arguments arguments) {
   return client.take_command_with({.mode = mode}, command);
 }
 
-constexpr Row kPrefixCommands[] = {
+constexpr CommandSpec kPrefixCommands[] = {
     {"once", -3, kWrite | kNoMulti | kFencedToo, 0, 0, 0, "generic", "0.1.0",
      "Executes a command at most once for each id: ONCE id [AGE milliseconds since the first "
      "attempt] command.",
-     Action(Routing::kPrefix, run_once)},
+     Dispatch(Routing::kPrefix, run_once)},
     {"fence", -4, kWrite | kNoMulti | kNotQueued, 0, 0, 0, "generic", "0.1.0",
      "Executes a command unless a later holder of the lock has written: FENCE lock token "
      "[DOMAIN n] command. In a MULTI, the command must be EXEC.",
-     Action(Routing::kPrefix, run_fence)},
+     Dispatch(Routing::kPrefix, run_fence)},
     {"read", -3, kReadOnly | kNoMulti, 0, 0, 0, "generic", "0.1.0",
      "Executes a read at a consistency level: LINEARIZABLE, FOLLOWER, BOUNDED milliseconds or "
      "EVENTUAL.",
-     Action(Routing::kPrefix, run_read)},
+     Dispatch(Routing::kPrefix, run_read)},
 };
 
 }  // namespace
 
-std::span<const Row> prefix_rows() { return kPrefixCommands; }
+std::span<const CommandSpec> prefix_rows() { return kPrefixCommands; }
 
 }  // namespace quorate::resp

@@ -85,7 +85,7 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
   // Serves `count` of the held requests, starting with the oldest or the newest.
   void release(size_t count, bool from_back = false) {
     for (; count > 0 && !held_.empty(); --count) {
-      Held held = std::move(from_back ? held_.back() : held_.front());
+      HeldRequest held = std::move(from_back ? held_.back() : held_.front());
       held_.erase(from_back ? held_.end() - 1 : held_.begin());
       serve(held);
     }
@@ -104,7 +104,7 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
   size_t queries = 0;
 
  private:
-  struct Held {
+  struct HeldRequest {
     state::Command command;
     std::string body;
     std::optional<state::Query> query;
@@ -116,8 +116,8 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
       release(1, true);
     }
   }
-  void serve(Held& held) {
-    state::Machines::Said said{failure, {}};
+  void serve(HeldRequest& held) {
+    state::Machines::ApplyResult said{failure, {}};
     const GroupId group = held.query ? held.query->group : held.command.group;
     if (failure.ok() && held.query) {
       held.query->body = held.body;
@@ -131,7 +131,7 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
 
   const TestClock& clock_;
   state::Machines machines_;
-  std::deque<Held> held_;
+  std::deque<HeldRequest> held_;
 };
 
 class TestTimer final : public env::Timer {
@@ -171,7 +171,7 @@ class TestTimer final : public env::Timer {
 };
 
 // Accepts the token "root", and the user "ann" with the password "secret" and the prefix "ann:".
-class TestGate final : public listener::Gate {
+class TestGate final : public listener::Authenticator {
  public:
   void admit(const listener::Credentials& credentials, std::string_view, Admitted done) override {
     if (waits_) {
@@ -218,8 +218,8 @@ class TestGate final : public listener::Gate {
 }
 
 // The services of a rig that has only the key-value machine.
-struct OnlyKeys {
-  explicit OnlyKeys(state::Proposer&) {}
+struct KvOnlyServices {
+  explicit KvOnlyServices(state::Proposer&) {}
 
   static state::Registry registry() {
     state::Registry registry;
@@ -229,8 +229,8 @@ struct OnlyKeys {
     });
     return registry;
   }
-  static Table::Families families() {
-    static const std::vector<std::span<const Row>> kFamilies = core_families();
+  static CommandTable::Families families() {
+    static const std::vector<std::span<const CommandSpec>> kFamilies = core_families();
     return kFamilies;
   }
   void poll(Instant) {}
@@ -239,7 +239,7 @@ struct OnlyKeys {
 };
 
 template <class Services>
-struct RigOf {
+struct HarnessOf {
   // Connects on first use.
   TestPeer& peer(const std::string& name) {
     std::unique_ptr<TestPeer>& made = peers[name];
@@ -287,6 +287,6 @@ struct RigOf {
   std::map<std::string, std::weak_ptr<Connection>> connections;
 };
 
-using Rig = RigOf<OnlyKeys>;
+using Harness = HarnessOf<KvOnlyServices>;
 
 }  // namespace quorate::resp

@@ -24,7 +24,7 @@ constexpr uint64_t kScanWorkPerKey = 512;
 // the whole scan is seen exactly once.
 class KeyScan : public std::enable_shared_from_this<KeyScan> {
  public:
-  struct Plan {
+  struct ScanPlan {
     kv::KeyspaceId keyspace = {};
     std::vector<GroupId> groups = {};  // must not be empty
     std::string after = {};            // in the first group, the scan starts after this key
@@ -34,12 +34,13 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
     size_t cost_per_byte = 1;          // the work for each byte of a key, as for a pattern match
   };
   // Returning false ends the scan. The views in the page are only valid during the call.
-  using OnPage = UniqueFunction<bool(GroupId, const kv::Page&)>;
+  using OnPage = UniqueFunction<bool(GroupId, const kv::ScanPage&)>;
   using WriteReply = UniqueFunction<void(Reply&)>;
 
   // Runs the scan, and calls `on_page` for each page. At the end, it replies to the command with
   // `write_reply` or with an error. That may happen before this function returns.
-  static void start(const Place& place, Plan plan, OnPage on_page, WriteReply write_reply) {
+  static void start(const ReplyTarget& place, ScanPlan plan, OnPage on_page,
+                    WriteReply write_reply) {
     const std::string end = kv::prefix_end(plan.prefix);
     const kv::Scan all{.keyspace = plan.keyspace, .range = {plan.prefix, end}};
     if (const Status status = kv::permit(place.client().caller(), all); !status.ok()) {
@@ -49,7 +50,7 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
         ->read_page();
   }
 
-  KeyScan(Place place, Plan plan, OnPage on_page, WriteReply write_reply)
+  KeyScan(ReplyTarget place, ScanPlan plan, OnPage on_page, WriteReply write_reply)
       : place_(std::move(place)),
         plan_(std::move(plan)),
         on_page_(std::move(on_page)),
@@ -74,14 +75,14 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
          .body = body,
          .user = user_hash_of(place_.client().caller())},
         [self = shared_from_this()](const Status& status, std::string_view answer,
-                                    const state::Origin& origin) {
-          const Result<kv::Page> page = kv::result_of<kv::Page>(status, answer);
+                                    const state::AnswerOrigin& origin) {
+          const Result<kv::ScanPage> page = kv::result_of<kv::ScanPage>(status, answer);
           self->place_.report_if_timed_out(page, origin);
           self->on_answer(page);
         });
   }
 
-  void on_answer(const Result<kv::Page>& page) {
+  void on_answer(const Result<kv::ScanPage>& page) {
     if (!page.ok()) {
       return place_.fail(page.status());
     }
@@ -112,8 +113,8 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
     context.timer.defer(context.lifetime.guard([self = shared_from_this()] { self->read_page(); }));
   }
 
-  const Place place_;
-  const Plan plan_;
+  const ReplyTarget place_;
+  const ScanPlan plan_;
   OnPage on_page_;
   WriteReply write_reply_;
   size_t group_ = 0;  // the index of the current group in plan_.groups
@@ -123,7 +124,7 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
 };
 
 // Returns the parameters for a scan of all keys in the selected database.
-KeyScan::Plan plan_of(Client& client) {
+KeyScan::ScanPlan plan_of(Client& client) {
   return {client.database(), client.context().kv.groups_of(client.database(), {})};
 }
 
@@ -202,7 +203,7 @@ std::string position_of(kv::KeyspaceId keyspace, GroupId group, std::string_view
 
 // Makes `plan` resume a scan at `position`, which comes from position_of(). Returns false if the
 // position is empty, belongs to another keyspace, or lies beyond the plan's last Raft group.
-bool resume_at(std::string_view position, KeyScan::Plan& plan) {
+bool resume_at(std::string_view position, KeyScan::ScanPlan& plan) {
   Reader reader(position);
   const auto keyspace = reader.id<kv::KeyspaceId>();
   const auto group = reader.id<GroupId>();
@@ -224,7 +225,7 @@ struct ScanCall {
   // Collects the matching keys of a page, and returns true if this SCAN should read another page.
   // Pages are never split, so the reply may have a few more keys than COUNT. If the keys are long,
   // the SCAN stops before COUNT to keep the reply below its size limit.
-  bool on_page(GroupId group, const kv::Page& page) {
+  bool on_page(GroupId group, const kv::ScanPage& page) {
     keys_left -= std::min<uint64_t>(keys_left, page.items.size());
     for (const kv::Item& item : page.items) {
       if ((!type.has_value() || type == redis::name_of(item.type)) && pattern.matches(item.key)) {
@@ -245,9 +246,9 @@ struct ScanCall {
   }
 };
 
-void start_scan(Client& client, Arguments arguments, Ticket ticket) {
+void start_scan(Client& client, Arguments arguments, ReplyTicket ticket) {
   Context& context = client.context();
-  const Place place = place_of(client, ticket);
+  const ReplyTarget place = place_of(client, ticket);
   uint64_t cursor = 0;
   if (!parse_cursor(arguments[1], cursor)) {
     return place.fail("ERR invalid cursor");
@@ -260,7 +261,7 @@ void start_scan(Client& client, Arguments arguments, Ticket ticket) {
   if (!pattern.has_value()) {
     return place.fail(redis::kPatternTooLong);
   }
-  KeyScan::Plan plan = plan_of(client);
+  KeyScan::ScanPlan plan = plan_of(client);
   plan.prefix = literal_prefix(options.pattern);
   plan.page_items = std::min<uint64_t>(options.count, limits::kScanItemsMax);
   plan.cost_per_byte = pattern->cost_per_byte();
@@ -279,7 +280,7 @@ void start_scan(Client& client, Arguments arguments, Ticket ticket) {
     }
     KeyScan::start(
         place, std::move(plan),
-        [call](GroupId group, const kv::Page& page) { return call->on_page(group, page); },
+        [call](GroupId group, const kv::ScanPage& page) { return call->on_page(group, page); },
         std::move(write));
   };
   if (const std::optional<std::string> known = cursor == 0 ? "" : context.cursors.find(cursor)) {
@@ -293,19 +294,19 @@ void start_scan(Client& client, Arguments arguments, Ticket ticket) {
 
 // ---- KEYS and RANDOMKEY -------------------------------------------------------------------------
 
-void start_keys(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_keys(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   std::optional<Glob> pattern = Glob::compile(arguments[1]);
   if (!pattern.has_value()) {
     return place.fail(redis::kPatternTooLong);
   }
-  KeyScan::Plan plan = plan_of(client);
+  KeyScan::ScanPlan plan = plan_of(client);
   plan.prefix = literal_prefix(arguments[1]);
   plan.cost_per_byte = pattern->cost_per_byte();
   const auto found = std::make_shared<KeyList>();
   // Stop the scan once the reply is sure to exceed the size limit. The connection then replaces the
   // reply with an error.
-  auto on_page = [found, pattern = std::move(*pattern)](GroupId, const kv::Page& page) {
+  auto on_page = [found, pattern = std::move(*pattern)](GroupId, const kv::ScanPage& page) {
     for (const kv::Item& item : page.items) {
       if (pattern.matches(item.key)) {
         found->add(item.key);
@@ -320,14 +321,14 @@ void start_keys(Client& client, Arguments arguments, Ticket ticket) {
 
 // Implements RANDOMKEY. It picks a random Raft group, skipping empty ones, and then one of that
 // group's keys with equal probability.
-void start_randomkey(Client& client, Arguments, Ticket ticket) {
-  KeyScan::Plan plan = plan_of(client);
+void start_randomkey(Client& client, Arguments, ReplyTicket ticket) {
+  KeyScan::ScanPlan plan = plan_of(client);
   plan.page_items = 1;
   plan.random = client.context().random() | 1;
   const auto first = static_cast<std::ptrdiff_t>((plan.random >> 32) % plan.groups.size());
   std::rotate(plan.groups.begin(), plan.groups.begin() + first, plan.groups.end());
   const auto found = std::make_shared<std::string>();
-  const auto on_page = [found](GroupId, const kv::Page& page) {
+  const auto on_page = [found](GroupId, const kv::ScanPage& page) {
     if (!page.items.empty()) {
       *found = page.items.front().key;
     }
@@ -354,10 +355,10 @@ std::optional<uint16_t> parse_slot(std::string_view text) {
 
 // Calls `visit` for each key in the hash slot, until `visit` returns false. Keys are not indexed by
 // slot, so this function scans the slot's whole group.
-void scan_slot(const Place& place, uint16_t slot, UniqueFunction<bool(std::string_view key)> visit,
-               KeyScan::WriteReply write_reply) {
+void scan_slot(const ReplyTarget& place, uint16_t slot,
+               UniqueFunction<bool(std::string_view key)> visit, KeyScan::WriteReply write_reply) {
   const kv::KeyspaceId keyspace = place.client().keyspace();
-  auto on_page = [slot, visit = std::move(visit)](GroupId, const kv::Page& page) mutable {
+  auto on_page = [slot, visit = std::move(visit)](GroupId, const kv::ScanPage& page) mutable {
     return std::ranges::all_of(page.items, [&](const kv::Item& item) {
       return slot_of(item.key) != slot || visit(item.key);
     });
@@ -368,11 +369,11 @@ void scan_slot(const Place& place, uint16_t slot, UniqueFunction<bool(std::strin
 
 // ---- DBSIZE, FLUSHDB and FLUSHALL ---------------------------------------------------------------
 
-void start_dbsize(Client& client, Arguments, Ticket ticket) {
+void start_dbsize(Client& client, Arguments, ReplyTicket ticket) {
   client.context().kv.stats(
       {.keyspace = client.database()}, client.read_options(),
       [place = place_of(client, ticket)](const Result<kv::Usage>& usage,
-                                         const state::Origin& origin) {
+                                         const state::AnswerOrigin& origin) {
         place.report_if_timed_out(usage, origin);
         if (!usage.ok()) {
           return place.fail(usage.status());
@@ -384,11 +385,11 @@ void start_dbsize(Client& client, Arguments, Ticket ticket) {
 // Implements FLUSHDB and FLUSHALL: deletes the keys of the databases from `db` up to `end`, in
 // batches. Keys that are added meanwhile may be deleted, too. The caller's rights are checked only
 // for the first batch; for the others, `caller` is null.
-void flush(const Place& place, redis::Db db, redis::Db end, const Caller* caller) {
+void flush(const ReplyTarget& place, redis::Db db, redis::Db end, const Caller* caller) {
   place.client().context().kv.delete_range(
       {.keyspace = kv::keyspace_of(place.client().keyspace(), db), .is_flush = true},
       {.session = state::kOwnSession, .caller = caller},
-      [place, db, end](const Result<kv::Removed>& removed, const state::Origin&) {
+      [place, db, end](const Result<kv::DeleteResult>& removed, const state::AnswerOrigin&) {
         if (removed.status().reason() == Reason::kOverloaded && !place.connection->is_closed()) {
           place.client().context().run_after(Duration::millis(2),
                                              [place, db, end] { flush(place, db, end, nullptr); });
@@ -407,8 +408,8 @@ void flush(const Place& place, redis::Db db, redis::Db end, const Caller* caller
 }
 
 template <bool kAllDatabases>
-void start_flush(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_flush(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   const bool is_valid =
       arguments.size() == 1 || is_word(arguments[1], "async") || is_word(arguments[1], "sync");
   if (!is_valid || arguments.size() > 2) {
@@ -421,7 +422,7 @@ void start_flush(Client& client, Arguments arguments, Ticket ticket) {
   }
 }
 
-constexpr Row kScanCommands[] = {
+constexpr CommandSpec kScanCommands[] = {
     {"scan", -2, kReadOnly | kAfterCommit, 0, 0, 0, "generic", "2.8.0",
      "Iterates over the keys with a cursor.", start_scan},
     {"keys", 2, kReadOnly | kDangerous | kAfterCommit, 0, 0, 0, "generic", "1.0.0",
@@ -438,8 +439,8 @@ constexpr Row kScanCommands[] = {
 
 }  // namespace
 
-void start_countkeysinslot(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_countkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   const std::optional<uint16_t> slot = parse_slot(arguments[2]);
   if (!slot.has_value()) {
     return place.fail("ERR Invalid slot");
@@ -452,8 +453,8 @@ void start_countkeysinslot(Client& client, Arguments arguments, Ticket ticket) {
   scan_slot(place, *slot, visit, [count](Reply& reply) { reply.integer(*count); });
 }
 
-void start_getkeysinslot(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_getkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   const std::optional<uint16_t> slot = parse_slot(arguments[2]);
   int64_t wanted = 0;
   if (!slot.has_value() || !parse_integer(arguments[3], wanted) || wanted < 0) {
@@ -470,6 +471,6 @@ void start_getkeysinslot(Client& client, Arguments arguments, Ticket ticket) {
   scan_slot(place, *slot, visit, [found](Reply& reply) { found->write(reply); });
 }
 
-std::span<const Row> scan_rows() { return kScanCommands; }
+std::span<const CommandSpec> scan_rows() { return kScanCommands; }
 
 }  // namespace quorate::resp

@@ -8,7 +8,7 @@
 namespace quorate::resp {
 namespace {
 
-using listener::Gate;
+using listener::Authenticator;
 
 constexpr Duration kResolveInterval = Duration::seconds(1);
 
@@ -21,12 +21,12 @@ const CallerRef& anonymous_caller() {
 
 }  // namespace
 
-Scope::Scope(Backend& backend, Connection& connection)
+ClientScope::ClientScope(Backend& backend, Connection& connection)
     : backend_(backend), connection_(connection) {
   set_caller(nullptr);
 }
 
-void Scope::reset() {
+void ClientScope::reset() {
   set_caller(nullptr);
   ++logins_;
   credentials_ = {};
@@ -39,7 +39,7 @@ void Scope::reset() {
 
 // ---- the user -----------------------------------------------------------------------------------
 
-void Scope::log_in(const listener::Credentials& credentials, Done done) {
+void ClientScope::log_in(const listener::Credentials& credentials, Done done) {
   ASSERT(backend_.gate != nullptr);
   backend_.gate->admit(credentials, connection_.peer(),
                        [this, owner = connection_.shared_from_this(), credentials,
@@ -53,12 +53,12 @@ void Scope::log_in(const listener::Credentials& credentials, Done done) {
                        });
 }
 
-// Completes a login, and switches to the user's home keyspace (Gate::home_of). If the new user has
-// no home keyspace but the previous user had one, the connection returns to the default keyspace.
-// If neither has one, the keyspace stays the same, because the client may have chosen it with
-// KV.USE.
-void Scope::enter_home(const listener::Credentials& credentials, const CallerRef& caller,
-                       Done done) {
+// Completes a login, and switches to the user's home keyspace (Authenticator::home_of). If the new
+// user has no home keyspace but the previous user had one, the connection returns to the default
+// keyspace. If neither has one, the keyspace stays the same, because the client may have chosen it
+// with KV.USE.
+void ClientScope::enter_home(const listener::Credentials& credentials, const CallerRef& caller,
+                             Done done) {
   const std::string home = backend_.gate->home_of(credentials, *caller);
   auto on_entered = [this, credentials, caller, has_home = !home.empty(),
                      done = std::move(done)](const Status& status) mutable {
@@ -77,14 +77,14 @@ void Scope::enter_home(const listener::Credentials& credentials, const CallerRef
   use(home.empty() ? std::string(kv::kDefaultKeyspace) : home, std::move(on_entered));
 }
 
-void Scope::recheck() {
+void ClientScope::recheck() {
   if (caller_ == nullptr || is_anonymous() || is_checking()) {
     return;
   }
   // Connection::used_at() would not do: it stands still while buffered commands wait behind a
   // BLPOP.
   const Instant now = backend_.clock.now();
-  if (now < checked_at_ + Gate::kRecheckInterval) {
+  if (now < checked_at_ + Authenticator::kRecheckInterval) {
     return;
   }
   checked_at_ = now;
@@ -104,7 +104,8 @@ void Scope::recheck() {
         }
       });
   if (is_checking()) {
-    backend_.run_after(Gate::kRecheckTimeout, [this, now, owner = connection_.weak_from_this()] {
+    backend_.run_after(Authenticator::kRecheckTimeout, [this, now,
+                                                        owner = connection_.weak_from_this()] {
       if (const auto connection = owner.lock(); connection && is_checking() && checked_at_ == now) {
         connection->close();
       }
@@ -112,7 +113,7 @@ void Scope::recheck() {
   }
 }
 
-void Scope::end_recheck(const Result<CallerRef>& admitted) {
+void ClientScope::end_recheck(const Result<CallerRef>& admitted) {
   ASSERT(caller_ != nullptr && !is_anonymous(), "a recheck must not undo a logout");
   // If this node cannot read the list of users right now, the client keeps its old rights.
   if (admitted.status().code() == Code::kUnavailable) {
@@ -129,7 +130,7 @@ void Scope::end_recheck(const Result<CallerRef>& admitted) {
   }
 }
 
-void Scope::when_current(UniqueFunction<void()> then) {
+void ClientScope::when_current(UniqueFunction<void()> then) {
   recheck();
   if (is_checking()) {
     waiting_for_check_.push_back(std::move(then));
@@ -138,7 +139,7 @@ void Scope::when_current(UniqueFunction<void()> then) {
   }
 }
 
-void Scope::set_caller(CallerRef caller) {
+void ClientScope::set_caller(CallerRef caller) {
   if (caller == nullptr && backend_.gate != nullptr) {
     caller_ = anonymous_caller();
   } else {
@@ -147,23 +148,23 @@ void Scope::set_caller(CallerRef caller) {
   connection_.set_known(!is_anonymous());
 }
 
-bool Scope::is_anonymous() const {
+bool ClientScope::is_anonymous() const {
   return backend_.gate != nullptr && (caller_ == nullptr || caller_ == anonymous_caller());
 }
 
-bool Scope::may(uint8_t rights, std::string_view prefix) const {
+bool ClientScope::may(uint8_t rights, std::string_view prefix) const {
   return caller_ == nullptr ||
          caller_->may(rights, {static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()},
                       prefix);
 }
 
-bool Scope::has_grant() const {
+bool ClientScope::has_grant() const {
   return caller_ == nullptr ||
          !caller_->grants_in({static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()})
               .empty();
 }
 
-std::string Scope::trust_error() const {
+std::string ClientScope::trust_error() const {
   Status status;
   if (caller_ != nullptr) {
     status = backend_.gate->may_trust(*caller_);
@@ -174,7 +175,7 @@ std::string Scope::trust_error() const {
   return "";
 }
 
-void Scope::audit(std::string_view action, std::string_view outcome) const {
+void ClientScope::audit(std::string_view action, std::string_view outcome) const {
   if (backend_.gate != nullptr && !is_anonymous()) {
     backend_.gate->note(caller_->name(), connection_.peer(), "resp " + std::string(action),
                         outcome);
@@ -183,7 +184,7 @@ void Scope::audit(std::string_view action, std::string_view outcome) const {
 
 // ---- the keyspace -------------------------------------------------------------------------------
 
-void Scope::use(const std::string& keyspace, Done done) {
+void ClientScope::use(const std::string& keyspace, Done done) {
   backend_.keyspaces.resolve(
       keyspace, [this, owner = connection_.shared_from_this(), keyspace, done = std::move(done)](
                     const Status& status, kv::KeyspaceId found) mutable {
@@ -198,16 +199,18 @@ void Scope::use(const std::string& keyspace, Done done) {
       });
 }
 
-std::string Scope::database_name() const { return kv::name_of_database(db_, keyspace_name()); }
+std::string ClientScope::database_name() const {
+  return kv::name_of_database(db_, keyspace_name());
+}
 
-std::string Scope::keyspace_name() const {
+std::string ClientScope::keyspace_name() const {
   if (keyspace_name_.empty()) {
     return std::string(Caller::kDefaultScopeName);
   }
   return keyspace_name_;
 }
 
-void Scope::resolve_again() {
+void ClientScope::resolve_again() {
   const Instant now = connection_.used_at();
   if (now < resolved_at_ + kResolveInterval) {
     return;

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Scope: the user, the keyspace and the database with which the commands of a connection run.
+// ClientScope: the user, the keyspace and the database with which the commands of a connection run.
 //
 // With access control, a connection always has a Caller (a user and its rights). Before AUTH or
 // HELLO, that Caller has no rights. The credentials are checked again if the last check is more
@@ -23,12 +23,13 @@
 
 namespace quorate::resp {
 
-class Scope {
+class ClientScope {
  public:
   using Done = UniqueFunction<void(const Status&)>;
 
-  // The connection must own the Scope: callbacks keep the Scope alive by holding the connection.
-  Scope(Backend& backend, Connection& connection);
+  // The connection must own the ClientScope: callbacks keep the ClientScope alive by holding the
+  // connection.
+  ClientScope(Backend& backend, Connection& connection);
 
   // Logs out, and selects database 0 of the default keyspace.
   void reset();

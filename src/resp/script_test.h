@@ -159,7 +159,7 @@ class ScriptOf final : public testing::Script {
     return all.empty() ? "(nothing)" : all;
   }
 
-  RigOf<Services> rig_;
+  HarnessOf<Services> rig_;
 };
 
 }  // namespace quorate::resp

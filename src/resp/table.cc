@@ -45,26 +45,27 @@ void write_failure(const Status& status, Reply& reply) {
 
 void write_refusal(const Status& status, Reply& reply) { reply.error(error_text(status)); }
 
-Row row_from(const redis::Command& command) {
+CommandSpec row_from(const redis::Command& command) {
   return {command.name,      command.arity,
           command.flags,     command.keys.first,
           command.keys.last, command.keys.step,
           command.group,     command.since,
-          command.summary,   Action(routing_of(command))};
+          command.summary,   Dispatch(routing_of(command))};
 }
 
-std::vector<std::span<const Row>> core_families() {
+std::vector<std::span<const CommandSpec>> core_families() {
   return {acl_rows(),    cluster_rows(), connection_rows(), diagnostic_rows(), kv_rows(),
           prefix_rows(), scan_rows(),    server_rows(),     subscriber_rows(), transaction_rows()};
 }
 
-Table::Table(Families families, Metrics* metrics, bool has_data_commands) : metrics_(metrics) {
-  for (const std::span<const Row> family : families) {
-    for (const Row& row : family) {
+CommandTable::CommandTable(Families families, Metrics* metrics, bool has_data_commands)
+    : metrics_(metrics) {
+  for (const std::span<const CommandSpec> family : families) {
+    for (const CommandSpec& row : family) {
       Entry& entry = add(row, nullptr);
       commands_.push_back(&entry);
       by_name_.emplace(row.name, &entry);
-      for (const Row& subcommand : row.action.subcommands) {
+      for (const CommandSpec& subcommand : row.action.subcommands) {
         entry.subcommands.push_back(&add(subcommand, &row));
       }
     }
@@ -81,7 +82,7 @@ Table::Table(Families families, Metrics* metrics, bool has_data_commands) : metr
 // Registers a command that runs in the state machine. Some commands are split: the state machine
 // runs MEMORY USAGE, but the connection runs MEMORY STATS. So if the table already has an entry of
 // this name, the entry is kept, and gains the subcommands that it lacks.
-void Table::add_data_command(const redis::Command& command) {
+void CommandTable::add_data_command(const redis::Command& command) {
   Entry* entry = find(command.name);
   if (entry == nullptr) {
     entry = commands_.emplace_back(&add(command, nullptr));
@@ -97,7 +98,7 @@ void Table::add_data_command(const redis::Command& command) {
   }
 }
 
-Table::Entry& Table::add(const Row& row, const Row* parent) {
+CommandTable::Entry& CommandTable::add(const CommandSpec& row, const CommandSpec* parent) {
   Entry& entry = entries_.emplace_back();
   entry.row = &row;
   entry.parent = parent;
@@ -110,13 +111,13 @@ Table::Entry& Table::add(const Row& row, const Row* parent) {
   return entry;
 }
 
-Table::Entry& Table::add(const redis::Command& command, const Row* parent) {
+CommandTable::Entry& CommandTable::add(const redis::Command& command, const CommandSpec* parent) {
   Entry& entry = add(rows_.emplace_back(row_from(command)), parent);
   entry.command = command.function == nullptr ? nullptr : &command;
   return entry;
 }
 
-void Table::measure(Entry& entry) {
+void CommandTable::measure(Entry& entry) {
   if (std::exchange(entry.is_measured, true) || metrics_ == nullptr) {
     return;
   }
@@ -125,11 +126,11 @@ void Table::measure(Entry& entry) {
   if (entry.row->action.routing != Routing::kImmediate) {
     entry.stats.seconds = &metrics_->histogram("quorate_resp_command_seconds",
                                                "Time from the arrival of a command to its reply.",
-                                               Unit::kNanos, {{"command", entry.name}});
+                                               HistogramUnit::kNanos, {{"command", entry.name}});
   }
 }
 
-Table::Entry* Table::find(std::string_view name) {
+CommandTable::Entry* CommandTable::find(std::string_view name) {
   char lowered[kNameBytesMax];
   if (name.size() > kNameBytesMax) {
     return nullptr;
@@ -142,7 +143,7 @@ Table::Entry* Table::find(std::string_view name) {
   return found->second;
 }
 
-Table::Entry* Table::named_by(Arguments arguments) {
+CommandTable::Entry* CommandTable::named_by(Arguments arguments) {
   Entry* const entry = find(arguments[0]);
   // Without a subcommand, return the command itself. Some commands are valid that way, such as
   // COMMAND.
@@ -158,7 +159,7 @@ Table::Entry* Table::named_by(Arguments arguments) {
   return *named;
 }
 
-Table::Entry* Table::find(Arguments arguments, std::string& error) {
+CommandTable::Entry* CommandTable::find(Arguments arguments, std::string& error) {
   Entry* const entry = named_by(arguments);
   if (entry == nullptr) {
     if (find(arguments[0]) == nullptr) {
@@ -177,7 +178,7 @@ Table::Entry* Table::find(Arguments arguments, std::string& error) {
   return entry;
 }
 
-void Table::forget_counts() {
+void CommandTable::forget_counts() {
   for (Entry& entry : entries_) {
     entry.calls = entry.rejected = entry.stats.failed = 0;
   }

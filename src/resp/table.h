@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Table: the command table of a Redis port. It finds commands by name, and keeps their statistics.
+// CommandTable: the command table of a Redis port. It finds commands by name, and keeps their
+// statistics.
 #pragma once
 
 #include <deque>
@@ -13,11 +14,12 @@
 
 namespace quorate::resp {
 
-class Table {
+class CommandTable {
  public:
   struct Entry {
-    const Row* row = nullptr;
-    const Row* parent = nullptr;  // for a subcommand, the row of its command; otherwise null
+    const CommandSpec* row = nullptr;
+    const CommandSpec* parent =
+        nullptr;  // for a subcommand, the row of its command; otherwise null
     // The state machine's implementation of the command, or null if it has none. Some commands,
     // such as KEYS, also have a handler in this folder. The state machine's version is then only
     // used inside a MULTI.
@@ -31,14 +33,14 @@ class Table {
     std::vector<Entry*> subcommands;
   };
 
-  using Families = std::span<const std::span<const Row>>;
+  using Families = std::span<const std::span<const CommandSpec>>;
 
   // Builds the table. `families` lists the commands that have a handler function. If
   // `has_data_commands` is true, the commands that the state machine runs are added too. `metrics`
   // may be null. REQUIRES: no name is in two families.
-  Table(Families families, Metrics* metrics, bool has_data_commands = true);
-  Table(const Table&) = delete;
-  Table& operator=(const Table&) = delete;
+  CommandTable(Families families, Metrics* metrics, bool has_data_commands = true);
+  CommandTable(const CommandTable&) = delete;
+  CommandTable& operator=(const CommandTable&) = delete;
 
   // Ignores the case of the name. Returns null if there is no such command.
   [[nodiscard]] Entry* find(std::string_view name);
@@ -56,11 +58,11 @@ class Table {
 
  private:
   void add_data_command(const redis::Command& command);
-  Entry& add(const Row& row, const Row* parent);
-  Entry& add(const redis::Command& command, const Row* parent);
+  Entry& add(const CommandSpec& row, const CommandSpec* parent);
+  Entry& add(const redis::Command& command, const CommandSpec* parent);
 
   Metrics* const metrics_;
-  std::deque<Row> rows_;  // the rows that were built for the state machine's commands
+  std::deque<CommandSpec> rows_;  // the rows that were built for the state machine's commands
   std::deque<Entry> entries_;
   std::vector<Entry*> commands_;
   std::unordered_map<std::string_view, Entry*> by_name_;

@@ -28,18 +28,19 @@ constexpr char kTransactionsBusy[] =
 
 }  // namespace
 
-Transaction::Contents& Transaction::contents() {
+Transaction::QueuedState& Transaction::contents() {
   if (contents_ == nullptr) {
     // share_ charges the queued commands to a memory budget. It can be moved from again for each
-    // transaction, because a moved-from ByteShare still refers to that budget.
-    contents_ = std::make_unique<Contents>(std::move(share_));
+    // transaction, because a moved-from ByteReservation still refers to that budget.
+    contents_ = std::make_unique<QueuedState>(std::move(share_));
   }
   return *contents_;
 }
 
-std::string_view Transaction::queue(Table::Entry& entry, Arguments arguments, bool is_in_machine) {
+std::string_view Transaction::queue(CommandTable::Entry& entry, Arguments arguments,
+                                    bool is_in_machine) {
   ASSERT(is_open());
-  Contents& all = contents();
+  QueuedState& all = contents();
   const uint32_t flags = entry.row->flags;
   const bool is_cluster_read = !is_in_machine && (flags & kAfterCommit) != 0;
   const bool is_slow = !is_in_machine && (flags & kFast) == 0;
@@ -75,19 +76,19 @@ std::string_view Transaction::queue(Table::Entry& entry, Arguments arguments, bo
   if (is_slow) {
     ++all.slow_commands;
   }
-  Queued& queued = all.commands.emplace_back(Queued{&entry, {}, is_in_machine});
+  QueuedCommand& queued = all.commands.emplace_back(QueuedCommand{&entry, {}, is_in_machine});
   for (const std::string_view argument : arguments) {
     queued.arguments.emplace_back(all.bytes.emplace_back(argument));
   }
   return {};
 }
 
-std::string_view Transaction::watch(std::span<const Watched> keys) {
+std::string_view Transaction::watch(std::span<const WatchedKey> keys) {
   ASSERT(!is_open(), "MULTI must wait for a WATCH in flight");
-  Contents& all = contents();
+  QueuedState& all = contents();
   size_t bytes = all.watched_bytes;
-  for (const Watched& watched : keys) {
-    bytes += watched.key.size() + sizeof(Watched);
+  for (const WatchedKey& watched : keys) {
+    bytes += watched.key.size() + sizeof(WatchedKey);
   }
   if (bytes > kTransactionBytesMax) {
     return "TOOLARGE the names of the watched keys must not exceed 15 MiB in total";
@@ -100,7 +101,7 @@ std::string_view Transaction::watch(std::span<const Watched> keys) {
   return {};
 }
 
-std::unique_ptr<Transaction::Contents> Transaction::extract() {
+std::unique_ptr<Transaction::QueuedState> Transaction::extract() {
   contents();
   ASSERT(contents_->command_bytes + contents_->watched_bytes <= kTransactionBytesMax);
   state_ = State::kNone;
@@ -116,8 +117,8 @@ namespace {
 // between the two kinds. For example, SET, GET, INFO, GET uses three: [SET, GET], [INFO], [GET].
 struct Exec {
   Client& client;
-  std::unique_ptr<Transaction::Contents> contents;
-  std::vector<Ticket> parts;
+  std::unique_ptr<Transaction::QueuedState> contents;
+  std::vector<ReplyTicket> parts;
 };
 
 // Adds the queued data commands and the watched keys to `batch`. Each command is checked again,
@@ -125,7 +126,7 @@ struct Exec {
 // or an empty string on success.
 std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
   Client& client = exec.client;
-  for (const Transaction::Queued& queued : exec.contents->commands) {
+  for (const Transaction::QueuedCommand& queued : exec.contents->commands) {
     std::string error = client.rights_error(*queued.entry);
     if (error.empty() && queued.is_in_machine) {
       error = client.command_error(*queued.entry->command, queued.arguments);
@@ -143,7 +144,7 @@ std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
     client.track_reads(command, client.uses());
     batch.add(command, queued.arguments);
   }
-  for (const Transaction::Watched& watched : exec.contents->watched) {
+  for (const Transaction::WatchedKey& watched : exec.contents->watched) {
     if (!client.add_route(watched.key, route)) {
       return kCrossSlot;
     }
@@ -155,7 +156,7 @@ std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
     batch.has_speculative = batch.has_speculative || watched.modified.none();
   }
   batch.slot = route.slot;
-  batch.run.kind = kv::Run::Kind::kAtomic;
+  batch.run.kind = kv::RedisBatch::Kind::kAtomic;
   return {};
 }
 
@@ -164,14 +165,14 @@ std::string plan_exec(const Exec& exec, Batch& batch, Route& route) {
 void count_calls(const Exec& exec) {
   Context& context = exec.client.context();
   const Instant now = context.clock.now();
-  for (const Transaction::Queued& queued : exec.contents->commands) {
+  for (const Transaction::QueuedCommand& queued : exec.contents->commands) {
     context.count_calls(*context.table.named_by(queued.arguments), now);
   }
 }
 
 // Writes the reply of EXEC. The Raft group has run the data commands, and `ran` has their replies.
 // The other commands, such as INFO, run now, and their replies are inserted in order.
-void write_exec(const Exec& exec, const kv::Ran& ran) {
+void write_exec(const Exec& exec, const kv::BatchResult& ran) {
   Client& client = exec.client;
   Connection& connection = client.connection();
   client.scope().select(ran.db);
@@ -179,7 +180,7 @@ void write_exec(const Exec& exec, const kv::Ran& ran) {
   std::string_view replies = ran.replies;
   auto size = ran.sizes.begin();
   auto part = exec.parts.begin();
-  const std::vector<Transaction::Queued>& all = exec.contents->commands;
+  const std::vector<Transaction::QueuedCommand>& all = exec.contents->commands;
   for (auto next = all.begin();; ++next) {
     size_t bytes = 0;
     for (; next != all.end() && next->is_in_machine; ++next) {
@@ -207,7 +208,7 @@ void write_exec(const Exec& exec, const kv::Ran& ran) {
       ASSERT(part + 1 == exec.parts.end(), "each part of the reply must be written");
       return;
     }
-    const Action& action = next->entry->row->action;
+    const Dispatch& action = next->entry->row->action;
     if (action.routing == Routing::kImmediate) {
       connection.finish(part[1], [&](Reply& reply) { action.run(client, next->arguments, reply); });
     } else {
@@ -217,7 +218,8 @@ void write_exec(const Exec& exec, const kv::Ran& ran) {
   }
 }
 
-void on_exec_answer(const Exec& exec, bool is_fenced, const Status& status, const kv::Ran& ran) {
+void on_exec_answer(const Exec& exec, bool is_fenced, const Status& status,
+                    const kv::BatchResult& ran) {
   Connection& connection = exec.client.connection();
   if (status.ok() && ran.held) {
     return write_exec(exec, ran);
@@ -232,12 +234,12 @@ void on_exec_answer(const Exec& exec, bool is_fenced, const Status& status, cons
       write_refusal(status, reply);
     }
   });
-  for (const Ticket part : std::span(exec.parts).subspan(1)) {
+  for (const ReplyTicket part : std::span(exec.parts).subspan(1)) {
     connection.finish(part, [](Reply&) {});
   }
 }
 
-void start_exec(Client& client, Arguments, Ticket ticket) {
+void start_exec(Client& client, Arguments, ReplyTicket ticket) {
   const auto fail = [&](std::string_view error) { place_of(client, ticket).fail(error); };
   const Transaction::State state = client.transaction().state();
   if (state == Transaction::State::kNone) {
@@ -252,7 +254,7 @@ void start_exec(Client& client, Arguments, Ticket ticket) {
   if (const std::string error = plan_exec(*exec, batch, route); !error.empty()) {
     return fail(error);
   }
-  for (const Transaction::Queued& queued : exec->contents->commands) {
+  for (const Transaction::QueuedCommand& queued : exec->contents->commands) {
     if (redis::is_destructive(queued.entry->row->flags) ||
         (queued.entry->row->flags & kAdmin) != 0) {
       client.audit(queued.entry->name + " " + client.scope().keyspace_name() + " in a transaction",
@@ -269,7 +271,7 @@ void start_exec(Client& client, Arguments, Ticket ticket) {
   }
   client.start(route.group, std::move(batch),
                [exec = std::move(exec), is_fenced = !client.write_options().fence.none()](
-                   const Status& status, const kv::Ran& ran) {
+                   const Status& status, const kv::BatchResult& ran) {
                  on_exec_answer(*exec, is_fenced, status, ran);
                });
 }
@@ -294,8 +296,8 @@ std::string watch_error(Client& client, Arguments keys, Route& route) {
   return {};
 }
 
-void finish_watch(const Place& place, const Status& status,
-                  std::span<const Transaction::Watched> keys) {
+void finish_watch(const ReplyTarget& place, const Status& status,
+                  std::span<const Transaction::WatchedKey> keys) {
   place.client().finish(place.ticket, status, OnUnanswered::kClose, [&](Reply& reply) {
     if (const std::string_view error = place.client().transaction().watch(keys); !error.empty()) {
       reply.error(error);
@@ -308,13 +310,14 @@ void finish_watch(const Place& place, const Status& status,
 // Completes a WATCH that includes missing keys. A missing key has no revision to compare at EXEC,
 // so this records the group's current revision instead. EXEC then checks whether the key has
 // changed since that revision.
-void watch_missing_keys(const Place& place, GroupId group, std::vector<Transaction::Watched> keys) {
+void watch_missing_keys(const ReplyTarget& place, GroupId group,
+                        std::vector<Transaction::WatchedKey> keys) {
   place.client().context().kv.stats_of(
       group, {}, {},
       [place, keys = std::move(keys)](const Result<kv::Usage>& usage,
-                                      const state::Origin& origin) mutable {
+                                      const state::AnswerOrigin& origin) mutable {
         place.report_if_timed_out(usage, origin);
-        for (Transaction::Watched& key : keys) {
+        for (Transaction::WatchedKey& key : keys) {
           key.since = usage.ok() ? usage->revision : Revision();
         }
         finish_watch(place, usage.status(), keys);
@@ -324,8 +327,8 @@ void watch_missing_keys(const Place& place, GroupId group, std::vector<Transacti
 // WATCH must record the keys' revisions before it replies. If it replied first, the client could
 // GET a key, and another client could change the key before its revision is recorded. EXEC would
 // then miss that change.
-void start_watch(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_watch(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   const Arguments keys = arguments.subspan(1);
   Route route;
   if (const std::string error = watch_error(client, keys, route); !error.empty()) {
@@ -337,9 +340,9 @@ void start_watch(Client& client, Arguments arguments, Ticket ticket) {
   query.keys.assign(keys.begin(), keys.end());
   auto on_items = [place, group = route.group, db = client.scope().db(),
                    names = std::vector<std::string>(keys.begin(), keys.end())](
-                      const Result<kv::Items>& items, const state::Origin& origin) {
+                      const Result<kv::GetManyResult>& items, const state::AnswerOrigin& origin) {
     place.report_if_timed_out(items, origin);
-    std::vector<Transaction::Watched> found;
+    std::vector<Transaction::WatchedKey> found;
     bool has_missing = false;
     for (size_t at = 0; items.ok() && at < names.size(); ++at) {
       const kv::Item& item = items->items[at];
@@ -382,7 +385,7 @@ void run_unwatch(Client& client, Arguments, Reply& reply) {
 
 constexpr uint32_t kControlsMulti = kAnyTime | kFast | kAllowBusy;
 
-constexpr Row kTransactionCommands[] = {
+constexpr CommandSpec kTransactionCommands[] = {
     {"multi", 1, kControlsMulti | kNotQueued, 0, 0, 0, "transactions", "1.2.0",
      "Starts a transaction.", run_multi},
     {"exec", 1, kAnyTime | kNotQueued | kCommitsMulti, 0, 0, 0, "transactions", "1.2.0",
@@ -397,6 +400,6 @@ constexpr Row kTransactionCommands[] = {
 
 }  // namespace
 
-std::span<const Row> transaction_rows() { return kTransactionCommands; }
+std::span<const CommandSpec> transaction_rows() { return kTransactionCommands; }
 
 }  // namespace quorate::resp

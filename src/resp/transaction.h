@@ -7,9 +7,9 @@
 //     +--------------------+---------------------------------------------+
 //                             extract(): EXEC, DISCARD or RESET
 //
-// EXEC sends the data commands to their Raft group as one atomic request (kv::Run). That request
-// also checks that the watched keys still have the revisions and expiry times that WATCH saw. The
-// connection runs the other commands, such as INFO, after the commit.
+// EXEC sends the data commands to their Raft group as one atomic request (kv::RedisBatch). That
+// request also checks that the watched keys still have the revisions and expiry times that WATCH
+// saw. The connection runs the other commands, such as INFO, after the commit.
 #pragma once
 
 #include <deque>
@@ -28,34 +28,34 @@ namespace quorate::resp {
 class Transaction {
  public:
   enum class State : uint8_t { kNone, kQueuing, kAborted };
-  struct Queued {
-    const Table::Entry* entry;
-    std::vector<std::string_view> arguments;  // views of Contents::bytes
+  struct QueuedCommand {
+    const CommandTable::Entry* entry;
+    std::vector<std::string_view> arguments;  // views of QueuedState::bytes
     bool is_in_machine;
   };
-  struct Watched {
+  struct WatchedKey {
     redis::Db db;
     std::string key;
     Revision modified;  // zero if the key did not exist
     uint64_t ends;      // the key's expiry time, as in kv::Item::ends()
     Revision since;     // for a missing key, the group's revision at the WATCH
   };
-  struct Contents {
-    explicit Contents(listener::ByteShare memory) : share(std::move(memory)) {}
+  struct QueuedState {
+    explicit QueuedState(listener::ByteReservation memory) : share(std::move(memory)) {}
 
-    std::vector<Queued> commands;
-    std::vector<Watched> watched;
+    std::vector<QueuedCommand> commands;
+    std::vector<WatchedKey> watched;
     std::deque<std::string> bytes;
     size_t command_bytes = 0;
     size_t watched_bytes = 0;
     size_t cluster_reads = 0;  // commands such as INFO, which run after the commit
     size_t slow_commands = 0;  // commands that the connection runs itself, without kFast
-    listener::ByteShare share;
+    listener::ByteReservation share;
   };
 
   // The memory of queued commands and watched keys counts against the node-wide limit that `share`
   // belongs to.
-  explicit Transaction(listener::ByteShare share) : share_(std::move(share)) {}
+  explicit Transaction(listener::ByteReservation share) : share_(std::move(share)) {}
 
   // REQUIRES: state() is kNone.
   void begin() {
@@ -70,16 +70,16 @@ class Transaction {
     }
   }
   // queue() and watch() return an error message, or "" on success. A failed call changes nothing.
-  [[nodiscard]] std::string_view queue(Table::Entry& entry, Arguments arguments,
+  [[nodiscard]] std::string_view queue(CommandTable::Entry& entry, Arguments arguments,
                                        bool is_in_machine);
-  [[nodiscard]] std::string_view watch(std::span<const Watched> keys);
+  [[nodiscard]] std::string_view watch(std::span<const WatchedKey> keys);
   // REQUIRES: state() is kNone.
   void unwatch() {
     ASSERT(!is_open());
     contents_.reset();
   }
   // Ends the transaction and all watches, and returns their data.
-  std::unique_ptr<Contents> extract();
+  std::unique_ptr<QueuedState> extract();
 
   [[nodiscard]] State state() const { return state_; }
   [[nodiscard]] bool is_open() const { return state_ != State::kNone; }
@@ -87,13 +87,13 @@ class Transaction {
   [[nodiscard]] size_t watched() const { return contents_ ? contents_->watched.size() : 0; }
 
  private:
-  Contents& contents();
+  QueuedState& contents();
 
   // A handle to the node's memory budget. No bytes are charged to this handle: each transaction
-  // creates its own ByteShare from it.
-  listener::ByteShare share_;
+  // creates its own ByteReservation from it.
+  listener::ByteReservation share_;
   State state_ = State::kNone;
-  std::unique_ptr<Contents> contents_;  // null while nothing is queued or watched
+  std::unique_ptr<QueuedState> contents_;  // null while nothing is queued or watched
 };
 
 }  // namespace quorate::resp

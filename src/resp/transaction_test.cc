@@ -11,14 +11,14 @@ namespace {
 class TransactionTest : public ::testing::Test {
  protected:
   std::string_view queue(std::vector<std::string_view> words) {
-    Table::Entry& entry = *table_.named_by(words);
+    CommandTable::Entry& entry = *table_.named_by(words);
     return transaction_.queue(entry, words, entry.row->action.is_in_machine());
   }
 
-  Table table_{OnlyKeys::families(), nullptr};
+  CommandTable table_{KvOnlyServices::families(), nullptr};
   const std::shared_ptr<listener::ByteBudget> budget_ =
       std::make_shared<listener::ByteBudget>(1'000'000);
-  Transaction transaction_{listener::ByteShare(budget_)};
+  Transaction transaction_{listener::ByteReservation(budget_)};
 };
 
 TEST_F(TransactionTest, only_an_open_transaction_can_be_aborted) {
@@ -33,7 +33,7 @@ TEST_F(TransactionTest, only_an_open_transaction_can_be_aborted) {
 }
 
 TEST_F(TransactionTest, arguments_are_copied_and_passed_to_exec_with_the_watched_keys) {
-  const Transaction::Watched watched{0, "w", Revision(3), 0, {}};
+  const Transaction::WatchedKey watched{0, "w", Revision(3), 0, {}};
   EXPECT_EQ(transaction_.watch({&watched, 1}), "");
   transaction_.begin();
   std::string value = "first";
@@ -66,7 +66,7 @@ TEST_F(TransactionTest, the_number_of_slow_commands_is_limited_because_exec_does
 
 TEST_F(TransactionTest, commands_and_watched_keys_count_against_the_budget_until_exec_ends) {
   const std::string large(600'000, 'v');
-  const Transaction::Watched watched{0, large, {}, 0, {}};
+  const Transaction::WatchedKey watched{0, large, {}, 0, {}};
   EXPECT_EQ(transaction_.watch({&watched, 1}), "");
   EXPECT_TRUE(transaction_.watch({&watched, 1}).starts_with("BUSY"));
   transaction_.unwatch();
@@ -80,8 +80,8 @@ TEST_F(TransactionTest, commands_and_watched_keys_count_against_the_budget_until
 }
 
 TEST(resp, watched_keys_count_in_the_budget_for_input) {
-  Rig rig;
-  listener::ByteShare others = rig.frontend.server().input_share();
+  Harness rig;
+  listener::ByteReservation others = rig.frontend.server().input_share();
   ASSERT_TRUE(others.hold(listener::ByteBudget::kBytesMax + listener::ByteBudget::kFreeBytes));
   const std::string key = "{t}" + std::string(4'000, 'k');
   for (int i = 0; i < 8; ++i) {

@@ -6,18 +6,18 @@
 namespace quorate::resp {
 namespace {
 
-bool parse_what(std::string_view word, kv::Compare::What& what) {
-  using What = kv::Compare::What;
+bool parse_what(std::string_view word, kv::Compare::Property& what) {
+  using Property = kv::Compare::Property;
   if (is_word(word, "created")) {
-    what = What::kCreated;
+    what = Property::kCreated;
   } else if (is_word(word, "revision")) {
-    what = What::kModified;
+    what = Property::kModified;
   } else if (is_word(word, "value")) {
-    what = What::kValue;
+    what = Property::kValue;
   } else {
-    what = What::kVersion;
+    what = Property::kVersion;
   }
-  return what != What::kVersion || is_word(word, "version");
+  return what != Property::kVersion || is_word(word, "version");
 }
 
 bool parse_relation(std::string_view word, kv::Compare::Relation& relation) {
@@ -55,7 +55,7 @@ std::string read_compare(Arguments words, size_t& at, kv::Compare& compare) {
   }
   const std::string_view operand = words[at + 4];
   at += 5;
-  if (compare.what == kv::Compare::What::kValue) {
+  if (compare.what == kv::Compare::Property::kValue) {
     compare.value = operand;
     return {};
   }
@@ -67,7 +67,7 @@ std::string read_compare(Arguments words, size_t& at, kv::Compare& compare) {
 
 }  // namespace
 
-std::string TxnWords::read(Arguments given) {
+std::string TxnArguments::read(Arguments given) {
   words_.assign(given.begin(), given.end());
   const std::vector<std::string_view> words(words_.begin(), words_.end());
   std::string error = words.empty() ? kSyntaxError : "";
@@ -81,7 +81,7 @@ std::string TxnWords::read(Arguments given) {
     }
   }
   redis::KeyUses uses;
-  for (const Step& step : steps_) {
+  for (const TxnCommand& step : steps_) {
     step.command->add_keys(step.arguments, uses);
   }
   for (const redis::KeyUse& use : uses) {
@@ -94,7 +94,7 @@ std::string TxnWords::read(Arguments given) {
 
 // Parses "THEN n command" or "ELSE n command" at position `at`, and advances `at`. n is the number
 // of words in the command.
-std::string TxnWords::read_command(Arguments words, size_t& at) {
+std::string TxnArguments::read_command(Arguments words, size_t& at) {
   uint64_t count = 0;
   if (at + 1 >= words.size() || !read_whole(words[at + 1], count)) {
     return kNotAnInteger;
@@ -118,15 +118,15 @@ std::string TxnWords::read_command(Arguments words, size_t& at) {
   return {};
 }
 
-kv::Run TxnWords::run() const {
+kv::RedisBatch TxnArguments::run() const {
   return {.is_speculative = is_speculative_,
-          .kind = kv::Run::Kind::kAtomic,
+          .kind = kv::RedisBatch::Kind::kAtomic,
           .commands = then_,
           .compares = compares_,
           .otherwise = otherwise_};
 }
 
-void TxnWords::write(const kv::Ran& ran, Reply& reply) {
+void TxnArguments::write(const kv::BatchResult& ran, Reply& reply) {
   reply.array(3);
   reply.integer(ran.held ? 1 : 0);
   reply.integer(static_cast<int64_t>(ran.revision.value()));

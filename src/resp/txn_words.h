@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// TxnWords: parses the arguments of KV.TXN into an atomic batch of Redis commands (a kv::Run), and
-// encodes the reply. It needs no connection, so an embedded node uses it too.
+// TxnArguments: parses the arguments of KV.TXN into an atomic batch of Redis commands (a
+// kv::RedisBatch), and encodes the reply. It needs no connection, so an embedded node uses it too.
 #pragma once
 
 #include <string>
@@ -10,16 +10,16 @@
 
 namespace quorate::resp {
 
-class TxnWords {
+class TxnArguments {
  public:
-  struct Step {
+  struct TxnCommand {
     const redis::Command* command;
     std::vector<std::string_view> arguments;
   };
 
-  TxnWords() = default;
-  TxnWords(const TxnWords&) = delete;
-  TxnWords& operator=(const TxnWords&) = delete;
+  TxnArguments() = default;
+  TxnArguments(const TxnArguments&) = delete;
+  TxnArguments& operator=(const TxnArguments&) = delete;
 
   // Parses "[IF ...] ... THEN n command ... [ELSE n command ...]", where n is the number of words
   // in the command, and keeps a copy of the words. Returns an error text, or an empty string.
@@ -27,16 +27,16 @@ class TxnWords {
 
   // The commands after THEN and ELSE, and a GET for each IF comparison. The caller uses them to
   // check the client's permissions and to find the Raft group that holds the keys.
-  [[nodiscard]] const std::vector<Step>& steps() const { return steps_; }
+  [[nodiscard]] const std::vector<TxnCommand>& steps() const { return steps_; }
   // Returns the parsed transaction. The result points into this object and must not outlive it.
-  [[nodiscard]] kv::Run run() const;
-  static void write(const kv::Ran& ran, Reply& reply);
+  [[nodiscard]] kv::RedisBatch run() const;
+  static void write(const kv::BatchResult& ran, Reply& reply);
 
  private:
   [[nodiscard]] std::string read_command(Arguments words, size_t& at);
 
   std::vector<std::string> words_;
-  std::vector<Step> steps_;
+  std::vector<TxnCommand> steps_;
   std::vector<kv::Compare> compares_;
   std::string then_;
   std::string otherwise_;

@@ -68,7 +68,7 @@ const verb::AnyApi& api_of(Client& client, const VerbCommand& command) {
   return *found;
 }
 
-void answer(const Place& place, const VerbInfo& verb, const Result<verb::Printable>& answer) {
+void answer(const ReplyTarget& place, const VerbInfo& verb, const Result<verb::Printable>& answer) {
   if (answer.ok()) {
     place.finish([&](Reply& reply) {
       if (verb.verb.page.empty()) {
@@ -95,30 +95,30 @@ void audit_verb(Client& client, const VerbCommand& command, Arguments arguments)
   }
 }
 
-Session::Taken flow_verb(Client& client, Arguments arguments) {
+Session::AcceptResult flow_verb(Client& client, Arguments arguments) {
   const VerbCommand& command = command_of(client, arguments[0]);
-  const std::optional<Ticket> ticket = begin_write_of(client, arguments[1]);
+  const std::optional<ReplyTicket> ticket = begin_write_of(client, arguments[1]);
   if (!ticket.has_value()) {
-    return Session::Taken::kLater;
+    return Session::AcceptResult::kLater;
   }
-  WordsSource source(arguments.subspan(1), command.fields);
+  ArgumentSource source(arguments.subspan(1), command.fields);
   api_of(client, command)
       .call(*command.verb, source, call_options(client),
             [place = place_of(client, *ticket), &verb = *command.verb](
-                const Result<verb::Printable>& said, const state::Origin& origin) {
-              place.report_if_timed_out(said, origin, Subject::kService);
+                const Result<verb::Printable>& said, const state::AnswerOrigin& origin) {
+              place.report_if_timed_out(said, origin, RequestKind::kService);
               answer(place, verb, said);
             });
-  return Session::Taken::kYes;
+  return Session::AcceptResult::kYes;
 }
 
-void start_verb(Client& client, Arguments arguments, Ticket ticket) {
+void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
   const VerbCommand& command = command_of(client, arguments[0]);
   const VerbInfo& verb = *command.verb;
   const verb::AnyApi& api = api_of(client, command);
-  const Place place = place_of(client, ticket);
+  const ReplyTarget place = place_of(client, ticket);
   audit_verb(client, command, arguments);
-  WordsSource source(arguments.subspan(1), command.fields);
+  ArgumentSource source(arguments.subspan(1), command.fields);
   verb::CallOptions options = call_options(client);
   if (verb.may_wait) {
     const Duration wait = source.duration({.name = "wait", .rule = kWaitRule}).value_or(Duration());
@@ -132,10 +132,10 @@ void start_verb(Client& client, Arguments arguments, Ticket ticket) {
   const uint64_t call =
       api.call(verb, source, options,
                [place, ended, &verb, blocks = options.until != Instant()](
-                   const Result<verb::Printable>& said, const state::Origin& origin) {
+                   const Result<verb::Printable>& said, const state::AnswerOrigin& origin) {
                  *ended = true;
                  if (!blocks) {
-                   place.report_if_timed_out(said, origin, Subject::kService);
+                   place.report_if_timed_out(said, origin, RequestKind::kService);
                  }
                  if (verb.may_wait) {
                    place.end_wait();
@@ -150,7 +150,7 @@ void start_verb(Client& client, Arguments arguments, Ticket ticket) {
   }
 }
 
-Row row_of(const VerbCommand& command) {
+CommandSpec row_of(const VerbCommand& command) {
   const auto required = std::count_if(command.fields.begin(), command.fields.end(),
                                       [](const FieldInfo& field) { return field.is_required; });
   const bool is_open =
@@ -186,7 +186,7 @@ Row row_of(const VerbCommand& command) {
           command.family,
           kSinceRedis,
           command.summary,
-          is_alone ? Action(start_verb) : Action(flow_verb),
+          is_alone ? Dispatch(start_verb) : Dispatch(flow_verb),
           &command};
 }
 
@@ -202,16 +202,16 @@ bool has_words(const VerbCommand& command) {
 
 }  // namespace
 
-std::vector<Row> verb_rows(std::span<const verb::ServiceInfo> services,
-                           Table::Families exceptions) {
+std::vector<CommandSpec> verb_rows(std::span<const verb::ServiceInfo> services,
+                                   CommandTable::Families exceptions) {
   static std::deque<VerbCommand> kept;
   std::unordered_set<std::string_view> names;
-  for (const std::span<const Row> rows : exceptions) {
-    for (const Row& row : rows) {
+  for (const std::span<const CommandSpec> rows : exceptions) {
+    for (const CommandSpec& row : rows) {
       names.insert(row.name);
     }
   }
-  std::vector<Row> rows;
+  std::vector<CommandSpec> rows;
   for (const verb::ServiceInfo& service : services) {
     for (const VerbInfo& verb : service.verbs()) {
       if (!verb::has_word(verb.verb)) {
@@ -231,7 +231,7 @@ verb::CallOptions call_options(const Client& client) {
   return {.caller = options.caller, .key = options.key, .fence = options.fence};
 }
 
-std::optional<Ticket> begin_write_of(Client& client, std::string_view name) {
+std::optional<ReplyTicket> begin_write_of(Client& client, std::string_view name) {
   return client.begin_write({}, {&name, 1});
 }
 

@@ -20,8 +20,8 @@ namespace quorate::resp {
 // Generates the entries (rows) of the Redis command table for the services' requests. `exceptions`
 // lists the hand-written commands, for which no row is generated. Call this function only once,
 // because it allocates memory that is never freed.
-[[nodiscard]] std::vector<Row> verb_rows(std::span<const verb::ServiceInfo> services,
-                                         Table::Families exceptions);
+[[nodiscard]] std::vector<CommandSpec> verb_rows(std::span<const verb::ServiceInfo> services,
+                                                 CommandTable::Families exceptions);
 
 // Returns the options for the client's current command: the caller's identity, the idempotency key
 // (set with ONCE), and the fencing token (set with FENCE).
@@ -29,6 +29,6 @@ namespace quorate::resp {
 // Reserves the reply slot for a write to the object `name`, such as a queue. Within the client's
 // pipeline, the write is ordered as if it wrote a Redis key called `name`. Returns nullopt if the
 // write must wait for the client's earlier commands.
-[[nodiscard]] std::optional<Ticket> begin_write_of(Client& client, std::string_view name);
+[[nodiscard]] std::optional<ReplyTicket> begin_write_of(Client& client, std::string_view name);
 
 }  // namespace quorate::resp

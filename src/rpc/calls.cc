@@ -79,7 +79,7 @@ void Calls::call(NodeId peer, std::string_view request, Duration timeout, Done d
     ++counters_.unknown;
     end(key, Status(Code::kUnknownOutcome, "no response in time"), {});
   });
-  pending_.emplace(key, Pending{frame, timer, std::move(done)});
+  pending_.emplace(key, PendingCall{frame, timer, std::move(done)});
   // If the request filled its frame, add() has already tried to send the frame. If sending failed,
   // on_drop() missed this call, which was not yet in pending_. So fail the call here.
   if (dropped_peer_ == peer && dropped_frame_ == frame) {
@@ -120,13 +120,13 @@ void Calls::on_request(NodeId from, std::string_view bytes) {
 // necessary. A full map is simply cleared, because most of its records then belong to peers that
 // are gone. The records of connected peers are lost too, but that only matters if the network
 // duplicates a frame at that very instant.
-Served& Calls::served_of(NodeId peer) {
+RequestDeduplicator& Calls::served_of(NodeId peer) {
   if (served_.size() >= limits::kPeersMax && !served_.contains(peer)) {
     served_.clear();
   }
-  std::unique_ptr<Served>& served = served_[peer];
+  std::unique_ptr<RequestDeduplicator>& served = served_[peer];
   if (served == nullptr) {
-    served = std::make_unique<Served>();
+    served = std::make_unique<RequestDeduplicator>();
   }
   return *served;
 }

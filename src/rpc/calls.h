@@ -11,7 +11,7 @@
 //   kResourceExhausted    too many calls are open, here or there; not served
 //   kTooLarge             the request does not fit into a frame; not served
 //
-// The class Served drops a request that the network delivers twice.
+// The class RequestDeduplicator drops a request that the network delivers twice.
 //
 // Each process starts its ids at a number derived from its clocks, so that it ignores responses
 // meant for an earlier process of the same node.
@@ -36,14 +36,14 @@
 
 namespace quorate::rpc {
 
-// Served: deduplicates the requests of one peer, in case the network delivers a frame twice.
+// Deduplicates the requests of one peer, in case the network delivers a frame twice.
 // Duplicate Raft messages are harmless, but a command without a client session would run twice.
 //
 // A peer numbers its calls in increasing order, starting at a random id after each restart. The
 // last kWindow ids are remembered, and older ids are rejected. The exception is the first id on a
 // new connection: the peer may have restarted with lower ids, so that id may move the window
 // backwards.
-class Served {
+class RequestDeduplicator {
  public:
   // The number of recent request ids that are remembered.
   static constexpr uint64_t kWindow = 65'536;
@@ -159,13 +159,13 @@ class Calls {
     uint64_t id;
     auto operator<=>(const Key&) const = default;
   };
-  struct Pending {
+  struct PendingCall {
     uint64_t frame;  // the number of the frame that carries the request
     env::TimerId timer;
     Done done;
   };
 
-  [[nodiscard]] Served& served_of(NodeId peer);
+  [[nodiscard]] RequestDeduplicator& served_of(NodeId peer);
   void refuse(Done done, Code code, std::string message);
   void on_drop(NodeId peer, uint64_t frame);
   void end_unsent(NodeId peer, uint64_t frame);
@@ -179,11 +179,11 @@ class Calls {
   Outbox& outbox_;
   Handler handler_;
   uint64_t next_id_;
-  std::map<Key, Pending> pending_;
+  std::map<Key, PendingCall> pending_;
   NodeId dropped_peer_;  // the peer and number of the last frame that the outbox could not send
   uint64_t dropped_frame_ = 0;
-  std::map<NodeId, size_t> serving_;                  // unanswered requests per peer
-  std::map<NodeId, std::unique_ptr<Served>> served_;  // at most limits::kPeersMax
+  std::map<NodeId, size_t> serving_;                               // unanswered requests per peer
+  std::map<NodeId, std::unique_ptr<RequestDeduplicator>> served_;  // at most limits::kPeersMax
   Counters counters_;
   ObjectLifetime lifetime_;
 };

@@ -106,7 +106,7 @@ class CallsTest : public ::testing::Test {
     source.outbox.flush();
     for (auto& [peer, frame] : std::exchange(source.net.sent_, {})) {
       FrameReader reader(Buffer::adopt(std::move(frame)));
-      Item item;
+      FrameItem item;
       while (reader.next(item)) {
         if (item.kind == ItemKind::kRequest) {
           target.calls.on_request(from, item.bytes.view());
@@ -310,13 +310,13 @@ TEST_F(CallsTest, a_request_that_the_network_doubles_is_served_once) {
 }
 
 TEST(request_deduplication, call_ids_are_accepted_once_in_any_order_and_reset_for_a_new_process) {
-  const auto served = std::make_unique<Served>();
+  const auto served = std::make_unique<RequestDeduplicator>();
   const uint64_t base = UINT64_MAX - 10;  // the ids wrap around
   for (const uint64_t id : {base, base + 2, base + 1, base + 20}) {
     EXPECT_TRUE(served->try_mark(id));
     EXPECT_FALSE(served->try_mark(id));
   }
-  EXPECT_TRUE(served->try_mark(base + 20 + Served::kWindow));
+  EXPECT_TRUE(served->try_mark(base + 20 + RequestDeduplicator::kWindow));
   EXPECT_FALSE(served->try_mark(base + 20)) << "older than the window: never served";
   EXPECT_TRUE(served->try_mark(base + 21)) << "still inside of it";
   EXPECT_TRUE(served->try_mark(base / 2)) << "another process";
@@ -397,7 +397,7 @@ TEST(Outbox, all_groups_share_one_frame_per_peer_and_loop_iteration) {
   ASSERT_EQ(net.sent_.size(), 2u);
   EXPECT_EQ(net.sent_[0].first, NodeId(2));
   FrameReader reader(Buffer::copy(net.sent_[1].second));
-  Item item;
+  FrameItem item;
   for (uint32_t group = 1; group <= 5; ++group) {
     ASSERT_TRUE(reader.next(item));
     EXPECT_EQ(item.group, GroupId(group));
@@ -425,7 +425,7 @@ TEST(Outbox, an_item_that_would_overflow_the_frame_gets_its_own_frame) {
   append_to(outbox, NodeId(2), GroupId(2), std::string(kItemBytesMax, 'y'));
   ASSERT_EQ(net.sent_.size(), 2u);
   FrameReader reader(Buffer::adopt(std::move(net.sent_[1].second)));
-  Item item;
+  FrameItem item;
   ASSERT_TRUE(reader.next(item));
   EXPECT_EQ(item.group, GroupId(2));
   EXPECT_EQ(item.bytes.size(), kItemBytesMax);

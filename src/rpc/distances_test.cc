@@ -25,12 +25,13 @@ class distances : public ::testing::Test {
       now = now + way + Duration::millis(50);
       far.write(NodeId(1), {}, now + apart, back);
       now = now + way;
-      changes += near.on_item(NodeId(2), back, now) == Distances::Change::kChanged ? 1 : 0;
+      changes +=
+          near.on_item(NodeId(2), back, now) == RoundTripTimes::UpdateResult::kChanged ? 1 : 0;
     }
   }
 
-  Distances near;
-  Distances far;
+  RoundTripTimes near;
+  RoundTripTimes far;
   Instant now = Instant() + Duration::seconds(1);
   int changes = 0;
 };
@@ -52,7 +53,7 @@ TEST_F(distances, a_longer_route_raises_the_round_trip_estimate_but_a_pause_does
   exchange(200, 30);
   EXPECT_EQ(near.followed(NodeId(2)), Duration::millis(200));
   exchange(900, 10);
-  EXPECT_EQ(near.followed(NodeId(2)), Distances::kFollowedMax);
+  EXPECT_EQ(near.followed(NodeId(2)), RoundTripTimes::kFollowedMax);
 }
 
 // Hands each frame back to its sender.
@@ -77,7 +78,7 @@ class Mirror final : public env::Net, public env::NetHandler {
 
 TEST(frame_compression, large_frames_to_chosen_peers_are_smaller_on_the_wire) {
   Mirror mirror;
-  PackingNet net(mirror, [](NodeId peer) { return peer == NodeId(2); });
+  CompressingNet net(mirror, [](NodeId peer) { return peer == NodeId(2); });
   net.set_handler(&mirror);
   const auto wire_bytes = [&](uint32_t peer, size_t bytes) {
     EXPECT_TRUE(net.send(NodeId(peer), std::string(bytes, 1)));

@@ -64,7 +64,7 @@ FrameReader::FrameReader(Buffer frame) : frame_(std::move(frame)) {
   at_ = kFrameHeaderBytes;
 }
 
-bool FrameReader::next(Item& item) {
+bool FrameReader::next(FrameItem& item) {
   if (damaged_ || at_ == frame_.size()) {
     return false;
   }
@@ -94,17 +94,17 @@ constexpr size_t kReserveBytesMax = limits::kFrameBytesTarget + 4 * 1024;
 
 }  // namespace
 
-Outbox::Open& Outbox::open_of(NodeId peer) {
+Outbox::OpenFrame& Outbox::open_of(NodeId peer) {
   if (last_ >= peers_.size() || peers_[last_].peer != peer) {
     const auto place =
         std::lower_bound(peers_.begin(), peers_.end(), peer,
-                         [](const Open& open, NodeId wanted) { return open.peer < wanted; });
+                         [](const OpenFrame& open, NodeId wanted) { return open.peer < wanted; });
     last_ = static_cast<size_t>(place - peers_.begin());
     if (place == peers_.end() || place->peer != peer) {
-      peers_.insert(place, Open{peer, {}, 1, 0, 0});
+      peers_.insert(place, OpenFrame{peer, {}, 1, 0, 0});
     }
   }
-  Open& open = peers_[last_];
+  OpenFrame& open = peers_[last_];
   if (open.frame.empty()) {
     open.frame.reserve(std::min(open.usual_bytes, kReserveBytesMax));
     begin_frame(open.frame);
@@ -112,7 +112,7 @@ Outbox::Open& Outbox::open_of(NodeId peer) {
   return open;
 }
 
-uint64_t Outbox::added(Open& open, size_t start) {
+uint64_t Outbox::added(OpenFrame& open, size_t start) {
   const size_t item_bytes = open.frame.size() - start;
   if (kFrameHeaderBytes + item_bytes > limits::kFrameBytesMax) {
     open.frame.resize(start);
@@ -138,14 +138,14 @@ uint64_t Outbox::added(Open& open, size_t start) {
 }
 
 void Outbox::flush() {
-  for (Open& open : peers_) {
+  for (OpenFrame& open : peers_) {
     if (open.items > 0) {
       send(open);
     }
   }
 }
 
-void Outbox::send(Open& open) {
+void Outbox::send(OpenFrame& open) {
   ASSERT(open.items > 0 && open.frame.size() <= limits::kFrameBytesMax);
   open.usual_bytes = std::max(open.frame.size(), open.usual_bytes - open.usual_bytes / 8);
   ++counters_.frames;
@@ -154,8 +154,8 @@ void Outbox::send(Open& open) {
   open.total_bytes += open.frame.size();
   const uint64_t number = open.number++;
   std::string frame = std::exchange(open.frame, std::string());
-  const bool taken = order_ == Order::kFirst ? net_.send_first(open.peer, std::move(frame))
-                                             : net_.send(open.peer, std::move(frame));
+  const bool taken = order_ == SendPriority::kFirst ? net_.send_first(open.peer, std::move(frame))
+                                                    : net_.send(open.peer, std::move(frame));
   if (!taken) {
     ++counters_.frames_dropped;
     if (on_drop_) {

@@ -43,7 +43,7 @@ enum class ItemKind : uint8_t {
 inline constexpr uint8_t kFrameVersion = 1;
 inline constexpr size_t kFrameHeaderBytes = 1;
 
-struct Item {
+struct FrameItem {
   ItemKind kind = ItemKind::kRaft;
   GroupId group;
   Buffer bytes;  // a slice of the frame; a small item is copied so that it pins no large frame
@@ -65,7 +65,7 @@ class FrameReader {
   explicit FrameReader(Buffer frame);
 
   // Returns false at the end of the frame or at the first error.
-  [[nodiscard]] bool next(Item& item);
+  [[nodiscard]] bool next(FrameItem& item);
   // Returns true if the whole frame was valid. Call it after next() has returned false.
   [[nodiscard]] bool ok() const { return !damaged_; }
 
@@ -107,9 +107,10 @@ class Outbox {
 
   // The send priority of this outbox. With kFirst, its frames are sent before the frames that
   // already wait in the network's send queue.
-  enum class Order : uint8_t { kInTurn, kFirst };
+  enum class SendPriority : uint8_t { kInTurn, kFirst };
 
-  explicit Outbox(env::Net& net, Order order = Order::kInTurn) : net_(net), order_(order) {}
+  explicit Outbox(env::Net& net, SendPriority order = SendPriority::kInTurn)
+      : net_(net), order_(order) {}
   Outbox(const Outbox&) = delete;
   Outbox& operator=(const Outbox&) = delete;
 
@@ -118,7 +119,7 @@ class Outbox {
   // from 1 for each peer, or 0 if the item is too large for any frame.
   template <class Write>
   uint64_t add(NodeId peer, GroupId group, ItemKind kind, Write&& write) {
-    Open& open = open_of(peer);
+    OpenFrame& open = open_of(peer);
     const size_t start = open.frame.size();
     const size_t place = begin_item(open.frame, kind, group);
     std::forward<Write>(write)(open.frame);
@@ -129,7 +130,7 @@ class Outbox {
   // Like add() above, for an item whose bytes are `head` followed by `body`.
   uint64_t add(NodeId peer, GroupId group, ItemKind kind, std::string_view head,
                std::string_view body) {
-    Open& open = open_of(peer);
+    OpenFrame& open = open_of(peer);
     const size_t start = open.frame.size();
     append_item(open.frame, kind, group, head, body);
     ++open.items;
@@ -141,24 +142,24 @@ class Outbox {
   // True if no item was added since the last flush.
   [[nodiscard]] bool empty() const {
     return std::none_of(peers_.begin(), peers_.end(),
-                        [](const Open& open) { return open.items > 0; });
+                        [](const OpenFrame& open) { return open.items > 0; });
   }
   // The number of the frame that would contain the next item for this peer.
   [[nodiscard]] uint64_t open_frame(NodeId peer) { return open_of(peer).number; }
   // The total size of the frames that this outbox has passed to the network for this peer, and the
   // bytes that still wait in the network's send queue.
-  struct Progress {
+  struct SendProgress {
     uint64_t total;
     uint64_t queued;
   };
-  [[nodiscard]] Progress progress(NodeId peer) {
+  [[nodiscard]] SendProgress progress(NodeId peer) {
     return {open_of(peer).total_bytes, net_.queued_bytes(peer)};
   }
   void set_drop_handler(DropHandler handler) { on_drop_ = std::move(handler); }
   [[nodiscard]] const Counters& counters() const { return counters_; }
 
  private:
-  struct Open {
+  struct OpenFrame {
     NodeId peer;
     std::string frame;  // empty, or starts with the frame header
     uint64_t number = 1;
@@ -169,16 +170,16 @@ class Outbox {
 
   // Returns the frame that is being filled for `peer`, with its header already written. The
   // reference is valid until the next call for another peer.
-  [[nodiscard]] Open& open_of(NodeId peer);
+  [[nodiscard]] OpenFrame& open_of(NodeId peer);
   // Called after an item was appended at offset `start`. Sends the frame if it is full, and returns
   // the number of the frame that contains the item, or 0 if the item was too large.
-  uint64_t added(Open& open, size_t start);
-  void send(Open& open);
+  uint64_t added(OpenFrame& open, size_t start);
+  void send(OpenFrame& open);
 
   env::Net& net_;
-  const Order order_;
-  std::vector<Open> peers_;  // sorted by peer
-  size_t last_ = 0;          // index of the last peer looked up
+  const SendPriority order_;
+  std::vector<OpenFrame> peers_;  // sorted by peer
+  size_t last_ = 0;               // index of the last peer looked up
   DropHandler on_drop_;
   Counters counters_;
 };

@@ -63,7 +63,7 @@ TEST(Frame, items_round_trip) {
       }
     }
     FrameReader reader(Buffer::adopt(frame));
-    Item item;
+    FrameItem item;
     for (const Sample& sample : samples) {
       ASSERT_TRUE(reader.next(item));
       EXPECT_EQ(item.kind, sample.kind);
@@ -79,7 +79,7 @@ TEST(Frame, items_share_the_frame_and_outlive_the_reader) {
   std::string frame;
   begin_frame(frame);
   append(frame, {ItemKind::kRaft, GroupId(1), "payload"});
-  Item item;
+  FrameItem item;
   {
     FrameReader reader(Buffer::adopt(std::move(frame)));
     ASSERT_TRUE(reader.next(item));
@@ -93,12 +93,12 @@ TEST(Frame, a_short_item_does_not_keep_a_long_frame_alive) {
   append(frame, {ItemKind::kRaft, GroupId(1), "short"});
   append(frame, {ItemKind::kRaft, GroupId(2), std::string(4 * limits::kFrameBytesTarget, 'x')});
   const Buffer whole = Buffer::adopt(std::move(frame));
-  const auto is_slice = [&whole](const Item& item) {
+  const auto is_slice = [&whole](const FrameItem& item) {
     const char* const begin = item.bytes.view().data();
     return begin >= whole.view().data() && begin < whole.view().data() + whole.size();
   };
   FrameReader reader(whole);
-  Item item;
+  FrameItem item;
   ASSERT_TRUE(reader.next(item));
   EXPECT_EQ(item.bytes.view(), "short");
   EXPECT_FALSE(is_slice(item));
@@ -115,7 +115,7 @@ TEST(Frame, a_truncated_frame_yields_its_complete_items_and_then_an_error) {
   append(frame, {ItemKind::kRaft, GroupId(2), "second"});
   for (size_t cut = 0; cut <= frame.size(); ++cut) {
     FrameReader reader(Buffer::copy(frame.substr(0, cut)));
-    Item item;
+    FrameItem item;
     size_t items = 0;
     while (reader.next(item)) {
       ++items;
@@ -127,7 +127,7 @@ TEST(Frame, a_truncated_frame_yields_its_complete_items_and_then_an_error) {
 
 TEST(Frame, another_version_is_not_read) {
   FrameReader reader(Buffer::copy("\x02\x01\x01\x00\x00\x00\x00"));
-  Item item;
+  FrameItem item;
   EXPECT_FALSE(reader.next(item));
   EXPECT_FALSE(reader.ok());
 }
@@ -144,7 +144,7 @@ TEST(Frame, arbitrary_bytes_cause_no_out_of_bounds_read) {
     }
     const size_t size = bytes.size();
     FrameReader reader(Buffer::adopt(std::move(bytes)));
-    Item item;
+    FrameItem item;
     size_t total = 0;
     while (reader.next(item)) {
       total += item.bytes.size() + 6;
@@ -171,16 +171,16 @@ TEST(Liveness, a_peer_is_alive_from_its_first_heartbeat_until_the_timeout_after_
   struct Row {
     int64_t ms;
     uint64_t incarnation;  // 0: no heartbeat
-    Heard heard;
+    LivenessChange heard;
     bool alive;
     size_t lost;
   };
   const Row rows[] = {
-      {10, 7, Heard::kReturned, true, 0},  {60, 7, Heard::kSame, true, 0},
-      {160, 0, Heard::kSame, true, 0},     {161, 0, Heard::kSame, false, 1},
-      {170, 0, Heard::kSame, false, 0},    {180, 7, Heard::kReturned, true, 0},
-      {281, 7, Heard::kReturned, true, 0}, {290, 8, Heard::kRestarted, true, 0},
-      {500, 0, Heard::kSame, false, 1},    {510, 9, Heard::kRestarted, true, 0},
+      {10, 7, LivenessChange::kReturned, true, 0},  {60, 7, LivenessChange::kSame, true, 0},
+      {160, 0, LivenessChange::kSame, true, 0},     {161, 0, LivenessChange::kSame, false, 1},
+      {170, 0, LivenessChange::kSame, false, 0},    {180, 7, LivenessChange::kReturned, true, 0},
+      {281, 7, LivenessChange::kReturned, true, 0}, {290, 8, LivenessChange::kRestarted, true, 0},
+      {500, 0, LivenessChange::kSame, false, 1},    {510, 9, LivenessChange::kRestarted, true, 0},
   };
   for (const Row& row : rows) {
     if (row.incarnation != 0) {
@@ -193,27 +193,27 @@ TEST(Liveness, a_peer_is_alive_from_its_first_heartbeat_until_the_timeout_after_
 
 TEST(Liveness, a_malformed_heartbeat_is_ignored) {
   Liveness liveness(Duration::millis(100), 1, 0);
-  EXPECT_EQ(liveness.on_beat(NodeId(2), "short", at(0)), Heard::kMalformed);
+  EXPECT_EQ(liveness.on_beat(NodeId(2), "short", at(0)), LivenessChange::kMalformed);
   EXPECT_FALSE(liveness.alive(NodeId(2), at(0)));
   EXPECT_EQ(liveness.on_beat(NodeId(2), beat(5) + "more of a later version", at(0)),
-            Heard::kReturned);
+            LivenessChange::kReturned);
 }
 
 TEST(Liveness, a_peer_keeps_the_format_level_that_it_reported_last) {
   const NodeId peer(2);
   Liveness liveness(Duration::millis(100), 1, 5);
   EXPECT_EQ(liveness.level_of(peer), 0);
-  EXPECT_EQ(liveness.on_beat(peer, beat(7, 3), at(0)), Heard::kReturned);
+  EXPECT_EQ(liveness.on_beat(peer, beat(7, 3), at(0)), LivenessChange::kReturned);
   EXPECT_EQ(liveness.take_lost(at(500)).size(), 1u);
   EXPECT_EQ(liveness.level_of(peer), 3);
-  EXPECT_EQ(liveness.on_beat(peer, beat(8, 2), at(600)), Heard::kRestarted);
+  EXPECT_EQ(liveness.on_beat(peer, beat(8, 2), at(600)), LivenessChange::kRestarted);
   EXPECT_EQ(liveness.level_of(peer), 2) << "it was started with an older release";
 }
 
 TEST(Liveness, a_forgotten_peer_is_not_reported_as_lost) {
   Liveness liveness(Duration::millis(100), 1, 0);
-  EXPECT_EQ(liveness.on_beat(NodeId(2), beat(5), at(0)), Heard::kReturned);
-  EXPECT_EQ(liveness.on_beat(NodeId(3), beat(5), at(0)), Heard::kReturned);
+  EXPECT_EQ(liveness.on_beat(NodeId(2), beat(5), at(0)), LivenessChange::kReturned);
+  EXPECT_EQ(liveness.on_beat(NodeId(3), beat(5), at(0)), LivenessChange::kReturned);
   liveness.forget(NodeId(2));
   EXPECT_EQ(liveness.take_lost(at(1000)), (std::vector<NodeId>{NodeId(3)}));
 }

@@ -15,30 +15,30 @@ void Liveness::write_beat(std::string& out) const {
   writer.u8(level_);
 }
 
-Heard Liveness::on_beat(NodeId from, std::string_view bytes, Instant now) {
+LivenessChange Liveness::on_beat(NodeId from, std::string_view bytes, Instant now) {
   Reader in(bytes);
   const uint64_t incarnation = in.u64();
   const uint8_t level = in.u8();
   // Trailing bytes are ignored, so that a later version can add fields.
   if (!in.ok()) {
-    return Heard::kMalformed;
+    return LivenessChange::kMalformed;
   }
   const auto found = peers_.find(from);
   if (found == peers_.end()) {
     if (peers_.size() >= limits::kPeersMax) {
-      return Heard::kMalformed;
+      return LivenessChange::kMalformed;
     }
     peers_.emplace(from, Peer{now, incarnation, level, false, timeout_});
-    return Heard::kReturned;
+    return LivenessChange::kReturned;
   }
   Peer& peer = found->second;
   const bool was_lost = peer.lost || now - peer.heard > peer.timeout;
   const bool restarted = peer.incarnation != incarnation;
   peer = Peer{now, incarnation, level, false, peer.timeout};
   if (restarted) {
-    return Heard::kRestarted;
+    return LivenessChange::kRestarted;
   }
-  return was_lost ? Heard::kReturned : Heard::kSame;
+  return was_lost ? LivenessChange::kReturned : LivenessChange::kSame;
 }
 
 void Liveness::allow(NodeId peer, Duration silence) {
@@ -91,7 +91,8 @@ Duration read_span(Reader& reader) {
 
 }  // namespace
 
-void Distances::write(NodeId peer, const Habits& own, Instant now, std::string& out) const {
+void RoundTripTimes::write(NodeId peer, const PeerSettings& own, Instant now,
+                           std::string& out) const {
   const auto known = peers_.find(peer);
   Writer writer(out);
   writer.u64(static_cast<uint64_t>(now.nanos()));
@@ -101,14 +102,15 @@ void Distances::write(NodeId peer, const Habits& own, Instant now, std::string& 
   write_span(own.loyalty, writer);
 }
 
-Distances::Change Distances::on_item(NodeId from, std::string_view bytes, Instant now) {
+RoundTripTimes::UpdateResult RoundTripTimes::on_item(NodeId from, std::string_view bytes,
+                                                     Instant now) {
   Reader reader(bytes);
   const uint64_t sent = reader.u64();
   const uint64_t echoed = reader.u64();
   const Duration held = read_span(reader);
-  const Habits habits{read_span(reader), read_span(reader)};
+  const PeerSettings habits{read_span(reader), read_span(reader)};
   if (!reader.ok() || (peers_.size() >= limits::kPeersMax && !peers_.contains(from))) {
-    return Change::kMalformed;
+    return UpdateResult::kMalformed;
   }
   Peer& peer = peers_[from];
   bool has_changed = peer.habits.pause != habits.pause || peer.habits.loyalty != habits.loyalty;
@@ -128,10 +130,10 @@ Distances::Change Distances::on_item(NodeId from, std::string_view bytes, Instan
       farthest_ = std::max(farthest_, each.followed);
     }
   }
-  return has_changed ? Change::kChanged : Change::kNone;
+  return has_changed ? UpdateResult::kChanged : UpdateResult::kNone;
 }
 
-bool Distances::add_sample(Peer& peer, Duration sample, Instant now) {
+bool RoundTripTimes::add_sample(Peer& peer, Duration sample, Instant now) {
   if (now - peer.period_began >= kPeriod) {
     peer.period_began = now;
     peer.least_before = std::exchange(peer.least, kNoSample);
@@ -147,7 +149,7 @@ bool Distances::add_sample(Peer& peer, Duration sample, Instant now) {
   return true;
 }
 
-std::optional<Duration> Distances::measured(NodeId peer) const {
+std::optional<Duration> RoundTripTimes::measured(NodeId peer) const {
   const auto known = peers_.find(peer);
   const Duration least =
       known == peers_.end() ? kNoSample : std::min(known->second.least, known->second.least_before);
@@ -157,7 +159,7 @@ std::optional<Duration> Distances::measured(NodeId peer) const {
   return least;
 }
 
-Duration Distances::followed(NodeId peer) const {
+Duration RoundTripTimes::followed(NodeId peer) const {
   const auto known = peers_.find(peer);
   if (known == peers_.end()) {
     return Duration();
@@ -165,7 +167,7 @@ Duration Distances::followed(NodeId peer) const {
   return known->second.followed;
 }
 
-std::optional<Distances::Habits> Distances::habits(NodeId peer) const {
+std::optional<RoundTripTimes::PeerSettings> RoundTripTimes::habits(NodeId peer) const {
   const auto known = peers_.find(peer);
   if (known == peers_.end()) {
     return std::nullopt;

@@ -25,7 +25,7 @@
 
 namespace quorate::rpc {
 
-enum class Heard : uint8_t {
+enum class LivenessChange : uint8_t {
   kSame,       // the peer was already known to be alive
   kReturned,   // the first heartbeat, or the first after the peer was lost
   kRestarted,  // the peer has restarted since its last heartbeat
@@ -41,7 +41,7 @@ class Liveness {
       : timeout_(timeout), incarnation_(incarnation), level_(level) {}
 
   void write_beat(std::string& out) const;
-  [[nodiscard]] Heard on_beat(NodeId from, std::string_view bytes, Instant now);
+  [[nodiscard]] LivenessChange on_beat(NodeId from, std::string_view bytes, Instant now);
   // Sets the peer's timeout to `silence`, if that is longer than the default. It is used for a peer
   // that is far away or sends its heartbeats rarely.
   void allow(NodeId peer, Duration silence);
@@ -69,34 +69,35 @@ class Liveness {
   std::map<NodeId, Peer> peers_;
 };
 
-// Distances: measures the round-trip time to each peer, using timestamps that are sent along with
-// the heartbeats.
+// RoundTripTimes: measures the round-trip time to each peer, using timestamps that are sent along
+// with the heartbeats.
 //
 //   kTiming item = sent u64, echoed u64, held varint, pause varint, loyalty varint
 //
 // Node A sends its current time as `sent`. In its next item, node B returns that time as `echoed`,
 // and sets `held` to the time since A's item arrived. The round trip is `now - echoed - held` on
 // A's clock, so the clocks need not be synchronized. The minimum of the last few seconds is used,
-// so that a busy or suspended peer does not look distant. For `pause` and `loyalty`, see Habits.
+// so that a busy or suspended peer does not look distant. For `pause` and `loyalty`, see
+// PeerSettings.
 //
 // The class does no I/O and reads no clock: the caller passes the time.
 
-class Distances {
+class RoundTripTimes {
  public:
   // Timeouts grow with the round-trip time to a peer. For that purpose, the round-trip time is
   // capped at this value.
   static constexpr Duration kFollowedMax = Duration::millis(500);
 
   // Settings that a node reports to its peers.
-  struct Habits {
+  struct PeerSettings {
     Duration pause;    // its heartbeat interval for this peer
     Duration loyalty;  // how long it refuses votes after hearing from a leader
   };
-  enum class Change : uint8_t { kNone, kChanged, kMalformed };
+  enum class UpdateResult : uint8_t { kNone, kChanged, kMalformed };
 
-  void write(NodeId peer, const Habits& own, Instant now, std::string& out) const;
+  void write(NodeId peer, const PeerSettings& own, Instant now, std::string& out) const;
   // Returns kChanged if followed() or habits() of the peer has changed.
-  [[nodiscard]] Change on_item(NodeId peer, std::string_view bytes, Instant now);
+  [[nodiscard]] UpdateResult on_item(NodeId peer, std::string_view bytes, Instant now);
   void forget(NodeId peer) { peers_.erase(peer); }
 
   // Returns the minimum recent round-trip time to the peer, or nothing if none has been measured.
@@ -106,7 +107,7 @@ class Distances {
   // within a data center, count as zero.
   [[nodiscard]] Duration followed(NodeId peer) const;
   [[nodiscard]] Duration farthest() const { return farthest_; }
-  [[nodiscard]] std::optional<Habits> habits(NodeId peer) const;
+  [[nodiscard]] std::optional<PeerSettings> habits(NodeId peer) const;
 
  private:
   static constexpr Duration kNoSample = Duration::nanos(INT64_MAX);
@@ -114,7 +115,7 @@ class Distances {
   struct Peer {
     uint64_t sent = 0;  // the peer's newest timestamp, on its own clock
     Instant heard;
-    Habits habits;
+    PeerSettings habits;
     Duration least = kNoSample;  // the smallest sample since `period_began`
     Duration least_before = kNoSample;
     Instant period_began;

@@ -15,22 +15,22 @@ constexpr int kFastestLevel = 1;
 
 }  // namespace
 
-struct PackingNet::Contexts {
+struct CompressingNet::ZstdContexts {
   std::unique_ptr<ZSTD_CCtx, decltype(&ZSTD_freeCCtx)> packing{ZSTD_createCCtx(), ZSTD_freeCCtx};
   std::unique_ptr<ZSTD_DCtx, decltype(&ZSTD_freeDCtx)> unpacking{ZSTD_createDCtx(), ZSTD_freeDCtx};
 };
 
-PackingNet::PackingNet(env::Net& net, UniqueFunction<bool(NodeId)> packs)
+CompressingNet::CompressingNet(env::Net& net, UniqueFunction<bool(NodeId)> packs)
     : net_(net), packs_(std::move(packs)) {}
 
-PackingNet::~PackingNet() = default;
+CompressingNet::~CompressingNet() = default;
 
-void PackingNet::set_handler(env::NetHandler* handler) {
+void CompressingNet::set_handler(env::NetHandler* handler) {
   handler_ = handler;
   net_.set_handler(handler == nullptr ? nullptr : this);
 }
 
-bool PackingNet::send(NodeId peer, std::string frame) {
+bool CompressingNet::send(NodeId peer, std::string frame) {
   if (frame.size() >= kPackedBytesMin && packs_(peer)) {
     std::string packed(frame.size(), '\0');  // zstd fails if the output would be larger
     const size_t size = ZSTD_compressCCtx(contexts().packing.get(), packed.data(), packed.size(),
@@ -43,7 +43,7 @@ bool PackingNet::send(NodeId peer, std::string frame) {
   return net_.send(peer, std::move(frame));
 }
 
-void PackingNet::on_frame(NodeId from, std::string_view frame) {
+void CompressingNet::on_frame(NodeId from, std::string_view frame) {
   // If the frame is not compressed, `size` is one of zstd's error values. These exceed every valid
   // size, so the frame is passed on as it is.
   const uint64_t size = frame.starts_with(kZstdMagic)
@@ -58,9 +58,9 @@ void PackingNet::on_frame(NodeId from, std::string_view frame) {
   handler_->on_frame(from, is_whole ? plain : frame);
 }
 
-PackingNet::Contexts& PackingNet::contexts() {
+CompressingNet::ZstdContexts& CompressingNet::contexts() {
   if (contexts_ == nullptr) {
-    contexts_ = std::make_unique<Contexts>();
+    contexts_ = std::make_unique<ZstdContexts>();
   }
   return *contexts_;
 }

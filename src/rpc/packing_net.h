@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// PackingNet: a Net that compresses large frames to some peers, to save traffic between zones.
+// CompressingNet: a Net that compresses large frames to some peers, to save traffic between zones.
 //
 // A compressed frame is plain zstd data, and the receiver recognizes it by its first byte. Every
 // node accepts both compressed and uncompressed frames, so no negotiation is needed.
@@ -15,7 +15,7 @@
 
 namespace quorate::rpc {
 
-class PackingNet final : public env::Net, private env::NetHandler {
+class CompressingNet final : public env::Net, private env::NetHandler {
  public:
   // Frames below this size are not compressed. That would save few bytes, and would usually add
   // latency to a client's request.
@@ -23,8 +23,8 @@ class PackingNet final : public env::Net, private env::NetHandler {
 
   // `net` must outlive this object. `packs` is called for each large frame, and returns true if
   // frames to that peer should be compressed.
-  PackingNet(env::Net& net, UniqueFunction<bool(NodeId peer)> packs);
-  ~PackingNet() override;
+  CompressingNet(env::Net& net, UniqueFunction<bool(NodeId peer)> packs);
+  ~CompressingNet() override;
 
   void set_handler(env::NetHandler* handler) override;
   void set_peer(NodeId peer, const std::string& address) override { net_.set_peer(peer, address); }
@@ -38,17 +38,17 @@ class PackingNet final : public env::Net, private env::NetHandler {
   [[nodiscard]] uint64_t saved_bytes() const { return saved_bytes_; }
 
  private:
-  struct Contexts;
+  struct ZstdContexts;
 
   // A frame that fails to decompress is passed on unchanged, and the handler rejects it as damaged.
   void on_frame(NodeId from, std::string_view frame) override;
   void on_link(NodeId peer, bool up) override { handler_->on_link(peer, up); }
-  [[nodiscard]] Contexts& contexts();
+  [[nodiscard]] ZstdContexts& contexts();
 
   env::Net& net_;
   UniqueFunction<bool(NodeId)> packs_;
   env::NetHandler* handler_ = nullptr;
-  std::unique_ptr<Contexts> contexts_;  // null until the first use
+  std::unique_ptr<ZstdContexts> contexts_;  // null until the first use
   uint64_t saved_bytes_ = 0;
 };
 

@@ -23,14 +23,14 @@
 
 namespace quorate::server {
 
-void CatchUp::doubt(const std::vector<GroupId>& groups, Instant due) {
+void CatchUpTracker::doubt(const std::vector<GroupId>& groups, Instant due) {
   for (const GroupId group : groups) {
-    Doubt& doubt = doubts_.try_emplace(group, Doubt{due}).first->second;
+    LagCheck& doubt = doubts_.try_emplace(group, LagCheck{due}).first->second;
     doubt.due = std::min(doubt.due, due);
   }
 }
 
-size_t CatchUp::behind(Instant now) {
+size_t CatchUpTracker::behind(Instant now) {
   // Stop tracking a replica once it is gone, has applied the log index that its leader reported, or
   // is a learner. A learner may lag without harm, because it is not part of any quorum.
   std::erase_if(doubts_, [this](const auto& each) {
@@ -51,7 +51,7 @@ size_t CatchUp::behind(Instant now) {
   return count;
 }
 
-void CatchUp::ask(GroupId group) {
+void CatchUpTracker::ask(GroupId group) {
   const std::string nothing = state::encode_ready_query({});
   node_.query({.group = group,
                .service = group.none() ? state::ServiceId::kMeta : all_services().front().id,
@@ -59,9 +59,9 @@ void CatchUp::ask(GroupId group) {
                .body = nothing,
                .timeout = Duration::seconds(2)},
               lifetime_.guard([this, group](const Status& status, std::string_view,
-                                            const state::Origin& origin) {
+                                            const state::AnswerOrigin& origin) {
                 if (doubts_.contains(group)) {
-                  Doubt& doubt = doubts_.at(group);
+                  LagCheck& doubt = doubts_.at(group);
                   doubt.is_asked = status.ok();
                   doubt.target = status.ok() ? std::optional(origin.index) : std::nullopt;
                 }
@@ -178,17 +178,17 @@ std::set<NodeId> find_badly_connected(const node::Node& node) {
   return found;
 }
 
-Result<http::Changed> changed_of(const meta::Answer& answer) {
+Result<http::PlannedMoves> changed_of(const meta::Answer& answer) {
   RETURN_IF_ERROR(answer);
-  http::Changed changed;
-  if (const auto* added = std::get_if<meta::Added>(&*answer)) {
+  http::PlannedMoves changed;
+  if (const auto* added = std::get_if<meta::AddNodeResult>(&*answer)) {
     changed.node = added->node;
     changed.generation = added->generation;
-  } else if (const auto* placed = std::get_if<meta::Placed>(&*answer)) {
+  } else if (const auto* placed = std::get_if<meta::PlacementResult>(&*answer)) {
     changed.replicas_to_move = placed->replicas_moved;
     changed.leaders_to_move = placed->leaders_moved;
     changed.generation = placed->generation;
-  } else if (const auto* done = std::get_if<meta::Done>(&*answer)) {
+  } else if (const auto* done = std::get_if<meta::EmptyResult>(&*answer)) {
     changed.generation = done->generation;
   }
   return changed;
@@ -196,7 +196,7 @@ Result<http::Changed> changed_of(const meta::Answer& answer) {
 
 }  // namespace
 
-NodeAdmin::NodeAdmin(const Parts& parts)
+NodeAdmin::NodeAdmin(const Dependencies& parts)
     : parts_(parts),
       begun_(parts.clock.now()),
       certificate_end_(end_of_certificate(parts.config.tls_certificate)),
@@ -215,7 +215,7 @@ void NodeAdmin::note_backup() {
 }
 
 std::string NodeAdmin::identity() const {
-  const meta::Map* const known = map();
+  const meta::ClusterMap* const known = map();
   char text[17] = {};
   if (known != nullptr) {
     std::snprintf(text, sizeof(text), "%016" PRIx64, known->settings.identity);
@@ -228,7 +228,7 @@ NodeId NodeAdmin::leader_of(GroupId group) const {
   if (here != nullptr) {
     return here->raft().leader();
   }
-  const meta::Map* known = map();
+  const meta::ClusterMap* known = map();
   const meta::Group* entry = known == nullptr ? nullptr : known->group(group);
   if (entry == nullptr) {
     return NodeId();
@@ -238,7 +238,7 @@ NodeId NodeAdmin::leader_of(GroupId group) const {
 
 std::string NodeAdmin::leader_http(GroupId group) {
   const NodeId leader = leader_of(group);
-  const meta::Map* known = map();
+  const meta::ClusterMap* known = map();
   const meta::Node* node = known == nullptr ? nullptr : known->node(leader);
   if (node == nullptr) {
     return "";
@@ -247,7 +247,7 @@ std::string NodeAdmin::leader_http(GroupId group) {
 }
 
 void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
-  const meta::Map* known = map();
+  const meta::ClusterMap* known = map();
   if (known == nullptr) {  // not bootstrapped yet: list the configured nodes
     for (const ClusterNode& node : parts_.config.cluster_nodes) {
       http::NodeStatus row;
@@ -301,7 +301,7 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
 }
 
 void NodeAdmin::list_groups(http::ClusterStatus& status) const {
-  const meta::Map* known = map();
+  const meta::ClusterMap* known = map();
   for (uint32_t id = 0; id <= parts_.node.groups(); ++id) {
     http::GroupStatus row;
     row.id = GroupId(id);
@@ -351,7 +351,7 @@ http::ClusterStatus NodeAdmin::status() {
   status.version = kVersion;
   status.identity = identity();
   status.cluster_id = parts_.node.identity().cluster_id;
-  const meta::Map* known = map();
+  const meta::ClusterMap* known = map();
   status.generation = known == nullptr ? 0 : known->generation;
   status.partitions = parts_.node.identity().partitions;
   status.replication =
@@ -375,7 +375,7 @@ http::ClusterStatus NodeAdmin::status() {
 }
 
 void NodeAdmin::confirm_status(UniqueFunction<void(const http::ClusterStatus&)> done) {
-  struct Confirmation {
+  struct StatusConfirmation {
     http::ClusterStatus status;
     UniqueFunction<void(const http::ClusterStatus&)> done;
     std::set<NodeId> badly_connected;
@@ -388,8 +388,8 @@ void NodeAdmin::confirm_status(UniqueFunction<void(const http::ClusterStatus&)> 
       }
     }
   };
-  const auto all = std::make_shared<Confirmation>(
-      Confirmation{status(), std::move(done), find_badly_connected(parts_.node)});
+  const auto all = std::make_shared<StatusConfirmation>(
+      StatusConfirmation{status(), std::move(done), find_badly_connected(parts_.node)});
   for (http::NodeStatus& node : all->status.nodes) {
     if (!node.ready || node.id == parts_.node.id()) {
       continue;
@@ -397,7 +397,7 @@ void NodeAdmin::confirm_status(UniqueFunction<void(const http::ClusterStatus&)> 
     ++all->awaited;
     // view_->of() returns the peer's latest status report. It is not null here, because a peer
     // without a report never counts as ready.
-    const SampleQuestion without_events{view_->of(node.id)->started, UINT64_MAX};
+    const SampleRequest without_events{view_->of(node.id)->started, UINT64_MAX};
     parts_.node.requests().ask(node.id, encode(without_events),
                                kConfirmTimeout + node.round_trip.value_or(Duration()),
                                [all, &node](const Status&, std::string_view bytes) {
@@ -423,8 +423,8 @@ void NodeAdmin::add_overload_warnings(http::ClusterStatus& status) const {
   }
 }
 
-void NodeAdmin::add_warnings(const meta::Map& known, http::ClusterStatus& status) const {
-  for (const Hazard& hazard : find_hazards(status)) {
+void NodeAdmin::add_warnings(const meta::ClusterMap& known, http::ClusterStatus& status) const {
+  for (const QuorumRisk& hazard : find_hazards(status)) {
     status.warnings.push_back(hazard.sentence());
   }
   for (const meta::Node& node : known.nodes) {
@@ -520,7 +520,7 @@ void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
 // cluster map lists this node as a member of the group, or has no member list yet. It always
 // applies to the meta group, which supplies the cluster map. A replica that is being moved to or
 // from this node does not count: it may know no leader, but requests are forwarded and succeed.
-bool NodeAdmin::is_member(const meta::Map& known, GroupId group) const {
+bool NodeAdmin::is_member(const meta::ClusterMap& known, GroupId group) const {
   const meta::Group* entry = known.group(group);
   return entry == nullptr || group == meta::kMetaGroup || entry->reported.term.none() ||
          meta::names(entry->reported.members, parts_.node.id());
@@ -592,7 +592,7 @@ bool NodeAdmin::ready(std::string& why) {
 }
 
 bool NodeAdmin::serves(std::string& why) {
-  const meta::Map* known = map();
+  const meta::ClusterMap* known = map();
   if (known == nullptr) {  // without the map, requests that name an object fail
     const node::Group* const catalogue = parts_.node.group(meta::kMetaGroup);
     const bool is_joining =
@@ -643,7 +643,7 @@ bool NodeAdmin::serves(std::string& why) {
 // a rolling restart the operator would stop the next node, and groups with replicas on both nodes
 // would lose their majority. A node that has lost data does not even vote until a leader has sent
 // the data again.
-bool NodeAdmin::is_level(const meta::Map& known, std::string& why) {
+bool NodeAdmin::is_level(const meta::ClusterMap& known, std::string& why) {
   const Instant now = parts_.clock.now();
   if (!std::exchange(has_served_, true)) {
     catch_up_.doubt(parts_.node.group_ids(), now);
@@ -719,7 +719,7 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
         [target, done = std::move(done)](const Status& asked, std::string_view answer) mutable {
           const Status status = asked.ok() ? read_transferred(answer) : asked;
           if (status.ok()) {
-            done(http::Changed{.node = target});
+            done(http::PlannedMoves{.node = target});
           } else {
             done(status);
           }
@@ -728,7 +728,7 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
   }
   const Status status = here->transfer(target);
   if (status.ok()) {
-    done(http::Changed{.node = target});
+    done(http::PlannedMoves{.node = target});
   } else {
     done(status);
   }
@@ -832,7 +832,7 @@ void NodeAdmin::collect() {
   set_counter(metrics, "quorate_wal_syncs_total", "Syncs of the log.", wal.syncs);
   set_counter(metrics, "quorate_wal_written_bytes_total", "Bytes written to the log.", wal.bytes);
   metrics.histogram("quorate_disk_sync_seconds", "How long the disk took to make writes durable.",
-                    Unit::kNanos) = parts_.disk.counters().syncs_took;
+                    HistogramUnit::kNanos) = parts_.disk.counters().syncs_took;
   metrics.gauge("quorate_wal_segments", "Segment files of the write-ahead log in use.")
       .set(static_cast<int64_t>(wal.segments));
   collect_net(parts_.net.counters(), metrics);
@@ -903,7 +903,7 @@ void NodeAdmin::collect_layout() {
 
 void NodeAdmin::update_lag() {
   // Group leaders report which replicas of this node lag, but the reports are about a second old.
-  // So CatchUp verifies that those replicas still lag before the node becomes unready.
+  // So CatchUpTracker verifies that those replicas still lag before the node becomes unready.
   if (view_ != nullptr) {
     const std::set<GroupId> behind = view_->behind_of(parts_.node.id());
     catch_up_.doubt({behind.begin(), behind.end()}, parts_.clock.now() + kBehindGrace);
@@ -962,7 +962,7 @@ const Metrics& NodeAdmin::metrics() {
   parts_.services.collect_objects(shown_);
   parts_.long_commands.collect(shown_);
   parts_.backups.collect(shown_);
-  for (const Hazard& hazard : find_hazards(status())) {
+  for (const QuorumRisk& hazard : find_hazards(status())) {
     shown_
         .gauge("quorate_groups_at_risk", "Groups that would stop if this zone or host failed.",
                {{"zone", hazard.zone}, {"host", hazard.host}})
@@ -979,12 +979,11 @@ void NodeAdmin::write_all_metrics(UniqueFunction<void(std::string)> done) {
   if (parts_.config.processes == 1) {
     return Admin::write_all_metrics(std::move(done));
   }
-  struct Gathering {
+  struct FanOut {
     std::vector<MetricsOfNode> texts;
     UniqueFunction<void(std::string)> done;
   };
-  const auto all =
-      std::make_shared<Gathering>(Gathering{{{parts_.node.id(), ""}}, std::move(done)});
+  const auto all = std::make_shared<FanOut>(FanOut{{{parts_.node.id(), ""}}, std::move(done)});
   metrics().write(all->texts.front().text);
   if (siblings.empty()) {
     return all->done(join_metrics(all->texts));

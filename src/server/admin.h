@@ -28,19 +28,19 @@
 
 namespace quorate::server {
 
-// CatchUp: checks whether the local replicas have caught up with their leaders. A replica that lags
-// far behind can vote, but cannot help its group commit new entries.
+// CatchUpTracker: checks whether the local replicas have caught up with their leaders. A replica
+// that lags far behind can vote, but cannot help its group commit new entries.
 //
 // For each group, the node sends an empty read to the leader, and waits until the local replica has
 // applied the log index that the response reports. The node checks the groups that it leads in the
 // same way, because a leader that is still replaying its log responds to no request.
 
-class CatchUp {
+class CatchUpTracker {
  public:
   // `node` must outlive this object.
-  explicit CatchUp(node::Node& node) : node_(node) {}
-  CatchUp(const CatchUp&) = delete;
-  CatchUp& operator=(const CatchUp&) = delete;
+  explicit CatchUpTracker(node::Node& node) : node_(node) {}
+  CatchUpTracker(const CatchUpTracker&) = delete;
+  CatchUpTracker& operator=(const CatchUpTracker&) = delete;
 
   // Starts to check whether the local replicas of these groups have caught up. Replicas that still
   // lag at the time `due` are counted by behind().
@@ -50,7 +50,7 @@ class CatchUp {
   [[nodiscard]] size_t behind(Instant now);
 
  private:
-  struct Doubt {
+  struct LagCheck {
     Instant due;
     bool is_asked = false;
     std::optional<Index> target = {};
@@ -59,20 +59,20 @@ class CatchUp {
   void ask(GroupId group);
 
   node::Node& node_;
-  std::map<GroupId, Doubt> doubts_;
+  std::map<GroupId, LagCheck> doubts_;
   ObjectLifetime lifetime_;
 };
 
 class NodeAdmin final : public http::Admin {
  public:
   // The objects that these references point to must outlive the NodeAdmin.
-  struct Parts {
+  struct Dependencies {
     const Config& config;
     const env::Clock& clock;
     const os::Loop& loop;
     const os::Disk& disk;
     const os::Net& net;
-    const rpc::PackingNet& packing;
+    const rpc::CompressingNet& packing;
     node::Node& node;
     node::Placement& placement;
     Services& services;
@@ -80,7 +80,7 @@ class NodeAdmin final : public http::Admin {
     const LongCommands& long_commands;
     const Backups& backups;
   };
-  explicit NodeAdmin(const Parts& parts);
+  explicit NodeAdmin(const Dependencies& parts);
 
   [[nodiscard]] http::ClusterStatus status() override;
   void confirm_status(UniqueFunction<void(const http::ClusterStatus&)> done) override;
@@ -101,7 +101,7 @@ class NodeAdmin final : public http::Admin {
   void note_certificate();
   // Updates the replication lag of followers. Must be called about once a second.
   void update_lag();
-  [[nodiscard]] const LagWatch& lag() const { return lag_; }
+  [[nodiscard]] const LagMonitor& lag() const { return lag_; }
   // From now on the node reports that it is not ready, so that load balancers send it no new
   // clients while it transfers its leaderships.
   void begin_stop() { stopping_ = true; }
@@ -125,19 +125,19 @@ class NodeAdmin final : public http::Admin {
   // Performs the checks of ready() that concern the cluster map, the leaders and the local
   // replicas. Sets `why` if it returns false.
   [[nodiscard]] bool serves(std::string& why);
-  [[nodiscard]] bool is_level(const meta::Map& known, std::string& why);
+  [[nodiscard]] bool is_level(const meta::ClusterMap& known, std::string& why);
   void judge_nodes(http::ClusterStatus& status);
   // Returns the reason why the peer is not ready, or an empty string if it is ready. Only a report
   // that arrived after `since` counts.
   [[nodiscard]] std::string unready(NodeId peer, Instant since) const;
-  void add_warnings(const meta::Map& known, http::ClusterStatus& status) const;
+  void add_warnings(const meta::ClusterMap& known, http::ClusterStatus& status) const;
   void add_overload_warnings(http::ClusterStatus& status) const;
   [[nodiscard]] bool is_lease_short() const;
   // Returns the cluster map (nodes, groups and settings). It is null while this node has no replica
   // of the meta group, or while the cluster has not been created.
-  [[nodiscard]] const meta::Map* map() const { return parts_.placement.map(); }
+  [[nodiscard]] const meta::ClusterMap* map() const { return parts_.placement.map(); }
   [[nodiscard]] NodeId leader_of(GroupId group) const;
-  [[nodiscard]] bool is_member(const meta::Map& known, GroupId group) const;
+  [[nodiscard]] bool is_member(const meta::ClusterMap& known, GroupId group) const;
   void list_nodes(http::ClusterStatus& status) const;
   void list_groups(http::ClusterStatus& status) const;
   void update_leader_uptimes(http::ClusterStatus& status);
@@ -146,7 +146,7 @@ class NodeAdmin final : public http::Admin {
   void collect_damage();
   void collect_layout();
 
-  Parts parts_;
+  Dependencies parts_;
   const Instant begun_;
   // The expiry time of the loaded certificate. The file may have been replaced since.
   Result<Stamp> certificate_end_;
@@ -156,11 +156,11 @@ class NodeAdmin final : public http::Admin {
   // check (catch_up_) has started. Reset when a group has no leader for too long, so that the
   // replicas are checked again after the outage.
   bool has_served_ = false;
-  CatchUp catch_up_;
+  CatchUpTracker catch_up_;
   const ClusterView* view_ = nullptr;
   uint64_t links_seen_ = 0;
   Instant links_changed_at_;
-  LagWatch lag_;
+  LagMonitor lag_;
   std::map<GroupId, Leadership> leaderships_;  // the last known leader of each group
   // The result of metrics(): the node's permanent metrics, plus temporary series, such as those for
   // a long-running command. It is rebuilt for each request, so that no stale series remain.

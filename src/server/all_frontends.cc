@@ -17,10 +17,10 @@ namespace quorate::server {
 namespace {
 
 struct SpecialService {
-  void (*bind)(const http::ServiceParts& parts, http::Router& router) = nullptr;
+  void (*bind)(const http::ServiceDependencies& parts, http::Router& router) = nullptr;
   // Returns the service's hand-written Redis commands. Each replaces the generated command of the
   // same name, if there is one.
-  std::span<const resp::Row> (*commands)() = nullptr;
+  std::span<const resp::CommandSpec> (*commands)() = nullptr;
 };
 constexpr SpecialService kSpecial[] = {
     {http::bind_lock, resp::lock_rows},
@@ -32,7 +32,7 @@ constexpr SpecialService kSpecial[] = {
 
 }  // namespace
 
-void bind_services(const http::ServiceParts& parts, http::Router& router) {
+void bind_services(const http::ServiceDependencies& parts, http::Router& router) {
   for (const verb::AnyApi& service : parts.services) {
     http::bind_verbs(service, parts.clock, router);
   }
@@ -41,16 +41,16 @@ void bind_services(const http::ServiceParts& parts, http::Router& router) {
   }
 }
 
-resp::Table::Families all_commands() {
-  static const std::vector<std::span<const resp::Row>> kFamilies = [] {
-    std::vector<std::span<const resp::Row>> families = resp::core_families();
-    std::vector<std::span<const resp::Row>> special;
+resp::CommandTable::Families all_commands() {
+  static const std::vector<std::span<const resp::CommandSpec>> kFamilies = [] {
+    std::vector<std::span<const resp::CommandSpec>> families = resp::core_families();
+    std::vector<std::span<const resp::CommandSpec>> special;
     for (const SpecialService& service : kSpecial) {
       if (service.commands != nullptr) {
         special.push_back(service.commands());
       }
     }
-    static const std::vector<resp::Row> kVerbs = resp::verb_rows(all_services(), special);
+    static const std::vector<resp::CommandSpec> kVerbs = resp::verb_rows(all_services(), special);
     families.push_back(kVerbs);
     families.insert(families.end(), special.begin(), special.end());
     return families;

@@ -10,10 +10,10 @@
 namespace quorate::server {
 
 // Adds the HTTP routes of the services, both the generated and the hand-written ones.
-void bind_services(const http::ServiceParts& parts, http::Router& router);
+void bind_services(const http::ServiceDependencies& parts, http::Router& router);
 
 // Returns all commands that Redis clients can send: those of Redis itself and those of the
 // services.
-[[nodiscard]] resp::Table::Families all_commands();
+[[nodiscard]] resp::CommandTable::Families all_commands();
 
 }  // namespace quorate::server

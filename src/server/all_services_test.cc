@@ -35,13 +35,13 @@ TEST(services, each_service_has_a_state_machine_that_starts_without_live_data) {
   state::Registry registry;
   add_all(registry);
   for (const verb::ServiceInfo& service : all_services()) {
-    const std::unique_ptr<state::Hosted> machine = registry.make(service.id);
+    const std::unique_ptr<state::AnyMachine> machine = registry.make(service.id);
     const verb::LiveView live = service.live(*machine, Stamp());
     EXPECT_EQ(live.incidents, 0u) << service.name.one;
     for (const auto& [name, count] : live.counts) {
       EXPECT_EQ(count, 0u) << service.name.one << " " << name;
     }
-    for (const verb::Incident& incident : service.incidents(*machine, Stamp())) {
+    for (const verb::IncidentCount& incident : service.incidents(*machine, Stamp())) {
       EXPECT_EQ(incident.count, 0u) << service.name.one;
     }
   }

@@ -97,7 +97,7 @@ listener::TlsFiles client_tls(const Config& config) {
 // Returns the memory limits for the state of one process. The processes of a machine together get
 // half of the available memory by default, and at most three quarters. The rest is for
 // fragmentation, snapshots, the log's cache and connections.
-MemoryWatch::Limits memory_limits(const Config& config) {
+MemoryMonitor::Limits memory_limits(const Config& config) {
   const uint64_t available = os::memory_for_process();
   const uint64_t configured = config.state_memory_max > 0 ? config.state_memory_max : available / 2;
   return {.configured = configured / config.processes,
@@ -184,12 +184,12 @@ node::Options node_options(const Config& config) {
   return options;
 }
 
-Assembly::Assembly(const Config& config, const Log& log, const Options& options)
+NodeRuntime::NodeRuntime(const Config& config, const Log& log, const Options& options)
     : config_(config), options_(options), log_(log) {}
 
-Result<std::unique_ptr<Assembly>> Assembly::open(const Config& config, const Log& log,
-                                                 const Options& options) {
-  std::unique_ptr<Assembly> assembly(new Assembly(config, log, options));
+Result<std::unique_ptr<NodeRuntime>> NodeRuntime::open(const Config& config, const Log& log,
+                                                       const Options& options) {
+  std::unique_ptr<NodeRuntime> assembly(new NodeRuntime(config, log, options));
   RETURN_IF_ERROR(assembly->reserve_descriptors());
   RETURN_IF_ERROR(assembly->open_node());
   RETURN_IF_ERROR(assembly->open_access());
@@ -211,7 +211,7 @@ Result<std::unique_ptr<Assembly>> Assembly::open(const Config& config, const Log
   return assembly;
 }
 
-Assembly::~Assembly() {
+NodeRuntime::~NodeRuntime() {
   // The callbacks of pending requests use the frontends, and the frontends use the node. So the
   // connections are closed first, then the node fails their requests, and only then are the
   // frontends and the node destroyed.
@@ -231,7 +231,7 @@ Assembly::~Assembly() {
   }
 }
 
-Status Assembly::reserve_descriptors() {
+Status NodeRuntime::reserve_descriptors() {
   const DescriptorBudget::Process process{.limit = os::descriptor_limit(),
                                           .is_owned = options_.owns_process,
                                           .has_http = options_.http,
@@ -252,7 +252,7 @@ Status Assembly::reserve_descriptors() {
   return Status::success();
 }
 
-Status Assembly::open_net() {
+Status NodeRuntime::open_net() {
   os::Net::Options net;
   net.self = NodeId(config_.node);
   net.cluster = config_.cluster_id;
@@ -263,18 +263,18 @@ Status Assembly::open_net() {
   Result<std::unique_ptr<os::Net>> opened_net = os::Net::open(*loop_, net);
   RETURN_IF_ERROR(opened_net);
   net_ = std::move(*opened_net);
-  packing_ = std::make_unique<rpc::PackingNet>(
+  packing_ = std::make_unique<rpc::CompressingNet>(
       *net_, [this](NodeId peer) { return config_.raft_compress && is_in_other_zone(peer); });
   return Status::success();
 }
 
-bool Assembly::is_in_other_zone(NodeId peer) const {
-  const meta::Map* const map = placement_ == nullptr ? nullptr : placement_->map();
+bool NodeRuntime::is_in_other_zone(NodeId peer) const {
+  const meta::ClusterMap* const map = placement_ == nullptr ? nullptr : placement_->map();
   const meta::Node* const node = map == nullptr ? nullptr : map->node(peer);
   return node != nullptr && node->site.zone != config_.zone;
 }
 
-Status Assembly::prepare_crash_guard(node::Options& options) {
+Status NodeRuntime::prepare_crash_guard(node::Options& options) {
   options.name_of_command = name_of_command;
   options.save_command = [this](const node::CommandId& id, const state::BatchCommand& command) {
     const Result<std::string> saved = save_command(*disk_, id, command);
@@ -282,7 +282,7 @@ Status Assembly::prepare_crash_guard(node::Options& options) {
                                                   : "cannot save the command " + id.text()}});
     return saved;
   };
-  const Result<std::vector<node::Skip>> skips = read_skip_files(*disk_);
+  const Result<std::vector<node::SkippedCommand>> skips = read_skip_files(*disk_);
   RETURN_IF_ERROR(skips);
   options.skips = *skips;
   Result<std::unique_ptr<os::MappedFile>> file =
@@ -305,7 +305,7 @@ Status Assembly::prepare_crash_guard(node::Options& options) {
   return Status::success();
 }
 
-Status Assembly::open_node() {
+Status NodeRuntime::open_node() {
   const Instant begun = clock_.now();
   loop_ = std::make_unique<os::Loop>(os::Loop::Options{config_.loop_spin});
   os::Disk::Options disk;
@@ -343,23 +343,26 @@ Status Assembly::open_node() {
   placement_ = std::make_unique<node::Placement>(*node_, clock_, *loop_, placement);
   kv_ = std::make_unique<kv::Api>(*node_);
   key_groups_ = std::make_unique<KeyGroups>(*node_, *kv_);
-  memory_ = std::make_unique<MemoryWatch>(MemoryWatch::Parts{*node_, *kv_, metrics_, log_},
-                                          memory_limits(config_), options_.owns_process);
-  disk_watch_ = std::make_unique<DiskWatch>(DiskWatch::Parts{config_, *node_, metrics_, log_});
+  memory_ =
+      std::make_unique<MemoryMonitor>(MemoryMonitor::Dependencies{*node_, *kv_, metrics_, log_},
+                                      memory_limits(config_), options_.owns_process);
+  disk_watch_ =
+      std::make_unique<DiskMonitor>(DiskMonitor::Dependencies{config_, *node_, metrics_, log_});
   long_commands_ = std::make_unique<LongCommands>(*node_, log_);
   skip_votes_ = std::make_unique<SkipVotes>(*node_, *disk_);
-  backups_ = std::make_unique<Backups>(Backups::Parts{*node_, *kv_, *placement_, log_});
+  backups_ = std::make_unique<Backups>(Backups::Dependencies{*node_, *kv_, *placement_, log_});
   keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
   services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
-  admin_ = std::make_unique<NodeAdmin>(NodeAdmin::Parts{config_, clock_, *loop_, *disk_, *net_,
-                                                        *packing_, *node_, *placement_, *services_,
-                                                        metrics_, *long_commands_, *backups_});
+  admin_ = std::make_unique<NodeAdmin>(
+      NodeAdmin::Dependencies{config_, clock_, *loop_, *disk_, *net_, *packing_, *node_,
+                              *placement_, *services_, metrics_, *long_commands_, *backups_});
   caches_ = std::make_unique<NodeCaches>(services_->of<service::cache::Verbs>(), *node_,
-                                         RedisLink::World{loop_->context(), *loop_, clock_},
+                                         RedisLink::Environment{loop_->context(), *loop_, clock_},
                                          [this] { return live_peers(admin_->status()); });
-  console_ = std::make_unique<Console>(Sampler::Parts{clock_, *disk_, *node_, admin_->lag(),
+  console_ =
+      std::make_unique<Console>(Sampler::Dependencies{clock_, *disk_, *node_, admin_->lag(),
                                                       *long_commands_, metrics_, router_, kVersion},
-                                       *loop_, *admin_, services_->apis());
+                                *loop_, *admin_, services_->apis());
   console_->set_handler(kAsksForBackup, std::bind_front(&Backups::answer, backups_.get()));
   console_->set_handler(kAsksForSkipVote, std::bind_front(&SkipVotes::answer, skip_votes_.get()));
   admin_->set_view(console_->view());
@@ -375,7 +378,7 @@ Status Assembly::open_node() {
 // Checks the configured cluster id against `cluster`, the id in the data directory. The default id
 // is always accepted, because a node that has joined a cluster need not have that cluster's id in
 // its configuration.
-Status Assembly::check_cluster(uint64_t cluster) const {
+Status NodeRuntime::check_cluster(uint64_t cluster) const {
   if (config_.cluster_id == cluster || config_.cluster_id == Config().cluster_id) {
     return Status::success();
   }
@@ -384,30 +387,32 @@ Status Assembly::check_cluster(uint64_t cluster) const {
                                             std::to_string(config_.cluster_id));
 }
 
-Status Assembly::open_access() {
+Status NodeRuntime::open_access() {
   passwords_ = std::make_unique<PasswordWorker>(*loop_);
   if (config_.access_control) {
     const Result<std::string> token = read_root_token(config_.access_root_token_file);
     RETURN_IF_ERROR(token);
-    Result<std::unique_ptr<Audit>> audit = Audit::open(clock_, config_.data, config_.node);
+    Result<std::unique_ptr<AuditLog>> audit = AuditLog::open(clock_, config_.data, config_.node);
     RETURN_IF_ERROR(audit);
     audit_ = std::move(*audit);
-    gate_ = std::make_unique<NodeGate>(
-        NodeGate::Parts{node_->clock(), *node_, *placement_, *passwords_, *audit_}, *token);
+    gate_ = std::make_unique<NodeAuthenticator>(
+        NodeAuthenticator::Dependencies{node_->clock(), *node_, *placement_, *passwords_, *audit_},
+        *token);
     audit_->note({.caller = "", .peer = "", .action = "start", .outcome = kVersion});
     sync_audit();
   }
   access_ = std::make_unique<NodeAccess>(
-      NodeAccess::Parts{node_->clock(), *placement_, *node_, *passwords_, audit_.get()});
+      NodeAccess::Dependencies{node_->clock(), *placement_, *node_, *passwords_, audit_.get()});
   Result<Declarations> declarations = read_declarations(config_);
   RETURN_IF_ERROR(declarations);
-  declarer_ = std::make_unique<Declarer>(
-      Declarer::Parts{*kv_, *keyspaces_, *placement_, *access_, *passwords_, gate_.get(), log_},
+  declarer_ = std::make_unique<Provisioner>(
+      Provisioner::Dependencies{*kv_, *keyspaces_, *placement_, *access_, *passwords_, gate_.get(),
+                                log_},
       std::move(*declarations));
   return Status::success();
 }
 
-void Assembly::sync_audit() {
+void NodeRuntime::sync_audit() {
   audit_->sync();
   if (audit_->failed()) {
     log_.error("audit", {{"problem", "the audit log cannot be written"}});
@@ -418,13 +423,13 @@ void Assembly::sync_audit() {
 // Returns the function with which a frontend defers its responses to the end of the event loop's
 // iteration. They are then sent together with the messages to other nodes: after the disk writes
 // are submitted, and before the loop waits for those writes.
-UniqueFunction<void(UniqueFunction<void()>)> Assembly::at_end_of_turn() {
+UniqueFunction<void(UniqueFunction<void()>)> NodeRuntime::at_end_of_turn() {
   return [this](UniqueFunction<void()> callback) {
     loop_->defer(os::Loop::Phase::kSend, std::move(callback));
   };
 }
 
-listener::ListenOptions Assembly::listen_options(const Address& address) const {
+listener::ListenOptions NodeRuntime::listen_options(const Address& address) const {
   listener::ListenOptions listen;
   listen.address = address.host;
   listen.port = address.port;
@@ -433,7 +438,7 @@ listener::ListenOptions Assembly::listen_options(const Address& address) const {
   return listen;
 }
 
-Status Assembly::open_http() {
+Status NodeRuntime::open_http() {
   http::bind_kv({*kv_, *keyspaces_, node_->clock(), *loop_, long_commands_->http_runs()}, router_);
   http::bind_keyspaces(*keyspaces_, *kv_, router_);
   server::bind_services({services_->apis(), node_->clock(), *loop_}, router_);
@@ -452,14 +457,14 @@ Status Assembly::open_http() {
   }
   options.gate = gate_.get();
   options.identity = [this] { return admin_->identity(); };
-  options.on_timeout = [this](GroupId group, Instant begun, const http::RouteText& route,
+  options.on_timeout = [this](GroupId group, Instant begun, const http::RouteDoc& route,
                               const Caller* caller) {
     const auto is_under = [&](std::string_view path) { return route.pattern.starts_with(path); };
-    resp::Subject subject = resp::Subject::kService;
+    resp::RequestKind subject = resp::RequestKind::kService;
     if (is_under("/v1/kv") || is_under("/v1/keyspaces")) {
-      subject = resp::Subject::kKeys;
+      subject = resp::RequestKind::kKeys;
     } else if (is_under("/v1/caches")) {
-      subject = resp::Subject::kCache;
+      subject = resp::RequestKind::kCache;
     }
     node_->requests().note_timeout(
         group, {begun, !is_under("/v1/") || !resp::is_timeout_conclusive(caller, subject),
@@ -481,12 +486,12 @@ Status Assembly::open_http() {
 }
 
 // REQUIRES: this node serves Redis clients.
-std::string Assembly::resp_address() const {
+std::string NodeRuntime::resp_address() const {
   return advertised(config_.resp_advertise, *config_.resp_listen, config_.resp_listen->port);
 }
 
 // Returns the options that the Redis port and the Sentinel port share.
-resp::Frontend::Options Assembly::frontend_options() {
+resp::Frontend::Options NodeRuntime::frontend_options() {
   resp::Frontend::Options options;
   // The processes of a machine share one port, so give each its own range of client ids. Otherwise
   // CLIENT KILL with an id from one process could hit a client of another.
@@ -513,7 +518,7 @@ resp::Frontend::Options Assembly::frontend_options() {
   return options;
 }
 
-Status Assembly::open_resp() {
+Status NodeRuntime::open_resp() {
   resp::Frontend::Options options = frontend_options();
   options.is_always_cluster = config_.resp_cluster;
   options.put_user = [this](const std::string& name, const std::string& password,
@@ -535,8 +540,9 @@ Status Assembly::open_resp() {
       *node_, *placement_, resp_address(),
       sentinel ? advertised(config_.sentinel_advertise, *sentinel, sentinel->port) : "");
   resp_ = std::make_unique<resp::Frontend>(
-      resp::Frontend::Parts{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
-                            services_->apis(), *resp_topology_, server::all_commands(), &metrics_},
+      resp::Frontend::Dependencies{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
+                                   services_->apis(), *resp_topology_, server::all_commands(),
+                                   &metrics_},
       std::move(options));
   console_->set_redis(
       [this](std::string_view question) { return resp_topology_->answer(*resp_, question); });
@@ -549,12 +555,13 @@ Status Assembly::open_resp() {
 }
 
 // REQUIRES: open_resp() has succeeded.
-Status Assembly::open_sentinel() {
+Status NodeRuntime::open_sentinel() {
   resp::Frontend::Options options = frontend_options();
   options.sentinel_names = config_.sentinel_names;
   sentinel_ = std::make_unique<resp::Frontend>(
-      resp::Frontend::Parts{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
-                            services_->apis(), *resp_topology_, resp::sentinel_families(), nullptr},
+      resp::Frontend::Dependencies{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
+                                   services_->apis(), *resp_topology_, resp::sentinel_families(),
+                                   nullptr},
       std::move(options));
   const Result<uint16_t> port = sentinel_->listen(listen_options(*config_.sentinel_listen));
   RETURN_IF_ERROR(port);
@@ -565,7 +572,7 @@ Status Assembly::open_sentinel() {
 
 // The periodic housekeeping of the server. This includes logging when the node becomes ready or
 // unready, because metrics are scraped too rarely to show the exact time.
-void Assembly::watch() {
+void NodeRuntime::watch() {
   if (options_.ends_by_itself && !failure().ok()) {
     loop_->stop();  // the caller of run() reports the failure
     return;
@@ -591,7 +598,7 @@ void Assembly::watch() {
   }
   if (options_.ends_by_itself && !stopping_ && placement_->dismissed()) {
     note_removal(config_, log_);
-    stop(Others::kStopToo);
+    stop(StopScope::kStopToo);
   }
   if (const uint64_t diverged = node_->counters().replicas_diverged; diverged != diverged_told_) {
     diverged_told_ = diverged;
@@ -624,7 +631,7 @@ void Assembly::watch() {
 
 // Logs when the node becomes ready or unready. `why` is the reason for being unready. If the node
 // is starting or was already unready, a new reason is logged only after kUnreadyTimeout.
-void Assembly::tell_ready(bool ready, const std::string& why) {
+void NodeRuntime::tell_ready(bool ready, const std::string& why) {
   const Instant now = clock_.now();
   // A reason is logged only after it has lasted for kUnreadyTimeout. But `why` may contain a
   // progress number that changes at every call, and would never last that long. So while the node
@@ -649,7 +656,7 @@ void Assembly::tell_ready(bool ready, const std::string& why) {
 
 // Logs that connections between nodes were refused, at most once per kRefusalInterval. A refusal
 // means that this node or the other one is misconfigured.
-void Assembly::tell_refusals(Instant now) {
+void NodeRuntime::tell_refusals(Instant now) {
   const os::Net::Counters& net = net_->counters();
   const uint64_t refused = net.refused_hello + net.refused_tls + net.refused_twins;
   if (refused == refusals_told_ || now < refusals_at_) {
@@ -666,7 +673,7 @@ void Assembly::tell_refusals(Instant now) {
                  "protocol, has a wrong or duplicate node id, or lacks the right certificate"}});
 }
 
-void Assembly::tell_lost_writes() {
+void NodeRuntime::tell_lost_writes() {
   const uint64_t lost = node_->cache().store().lost_writes();
   if (lost != lost_writes_told_) {
     log_.warning(
@@ -676,7 +683,7 @@ void Assembly::tell_lost_writes() {
   }
 }
 
-void Assembly::reload_certificates() {
+void NodeRuntime::reload_certificates() {
   const Status status = load_certificates();
   if (status.ok()) {
     log_.info("reload", {{"certificate", config_.tls_certificate}});
@@ -686,11 +693,11 @@ void Assembly::reload_certificates() {
   log_.warning("reload", {{"what", "nothing was reloaded"}, {"why", status.message()}});
 }
 
-Status Assembly::load_certificates() {
+Status NodeRuntime::load_certificates() {
   if (tls_ == nullptr) {
     return Status(Code::kPreconditionFailed, "this node has no certificate to load: TLS is off");
   }
-  StartFiles files{config_.data, config_.tls_authority, config_.tls_certificate, config_.tls_key};
+  StartupFiles files{config_.data, config_.tls_authority, config_.tls_certificate, config_.tls_key};
   files.node = NodeId(config_.node);
   RETURN_IF_ERROR(check_files(files));
   RETURN_IF_ERROR(net_->reload_tls());
@@ -699,14 +706,14 @@ Status Assembly::load_certificates() {
   return Status::success();
 }
 
-void Assembly::stop(Others others) {
+void NodeRuntime::stop(StopScope others) {
   if (stopping_) {
     log_.warning("stop", {{"how", "at once"}});
     loop_->stop();
     return;
   }
   stopping_ = true;
-  hands_over_ = others == Others::kGoOn;
+  hands_over_ = others == StopScope::kGoOn;
   admin_->begin_stop();
   log_.info("stop", {{"leads", node_->replicas().led()}});
   const Instant now = clock_.now();
@@ -717,10 +724,10 @@ void Assembly::stop(Others others) {
   });
   caches_->save_all();
   save_until_ = std::min(deadline, now + kHandOverMax);
-  finish_stop(others == Others::kStopToo ? now : std::min(deadline, now + kHandOverMax));
+  finish_stop(others == StopScope::kStopToo ? now : std::min(deadline, now + kHandOverMax));
 }
 
-bool Assembly::can_hand_over() const {
+bool NodeRuntime::can_hand_over() const {
   const auto takes_over = [this](const raft::PeerView& peer) {
     return peer.node != node_->id() && peer.active && !peer.learner;
   };
@@ -736,7 +743,7 @@ bool Assembly::can_hand_over() const {
 
 // Waits until other nodes have taken over the leaderships, and then closes the client connections.
 // The node still forwards requests meanwhile.
-void Assembly::finish_stop(Instant deadline) {
+void NodeRuntime::finish_stop(Instant deadline) {
   // Save the unsaved values of write-back caches before transferring the leaderships. Only this
   // node has those values, so the next leader could not save them.
   const bool is_saving = !caches_->is_saved() && clock_.now() < save_until_;
@@ -764,14 +771,14 @@ void Assembly::finish_stop(Instant deadline) {
 
 // Keeps giving up leaderships until the loop stops, because leader balancing may move some back to
 // this node while it finishes its clients' requests.
-void Assembly::keep_leading_nothing() {
+void NodeRuntime::keep_leading_nothing() {
   if (hands_over_ && can_hand_over()) {
     node_->replicas().give_up_leadership();
   }
   loop_->start(clock_.now() + Duration::millis(100), [this] { keep_leading_nothing(); });
 }
 
-void Assembly::drain_frontends(UniqueFunction<void()> done) {
+void NodeRuntime::drain_frontends(UniqueFunction<void()> done) {
   if (sentinel_ != nullptr) {
     sentinel_->drain([] {});
   }

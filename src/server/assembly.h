@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Assembly: one running node with all of its parts, created from a Config. It is the only place
+// NodeRuntime: one running node with all of its parts, created from a Config. It is the only place
 // that knows concrete types; the server command, the embedded library and the benches start here.
 //
 //   loop -> disk, net -> node (with the machines of all services) -> services' apis -> HTTP, RESP
@@ -41,24 +41,24 @@
 
 namespace quorate::server {
 
-class Audit;
+class AuditLog;
 class Backups;
 class Console;
-class Declarer;
-class DiskWatch;
+class Provisioner;
+class DiskMonitor;
 class LongCommands;
 class SkipVotes;
-class MemoryWatch;
+class MemoryMonitor;
 class NodeAccess;
 class NodeAdmin;
 class NodeCaches;
-class NodeGate;
+class NodeAuthenticator;
 class PasswordWorker;
 class RespTopology;
 
 [[nodiscard]] node::Options node_options(const Config& config);
 
-class Assembly {
+class NodeRuntime {
  public:
   struct Options {
     bool http = true;  // an embedded node may run without HTTP
@@ -70,24 +70,25 @@ class Assembly {
     // system, and use all file descriptors.
     bool owns_process = false;
     // The lock for the node's cache if other threads read that cache, and null otherwise.
-    coherence::Exclusion* shared_cache = nullptr;
+    coherence::CacheMutex* shared_cache = nullptr;
   };
 
-  // `log` must outlive the Assembly.
-  [[nodiscard]] static Result<std::unique_ptr<Assembly>> open(const Config& config, const Log& log,
-                                                              const Options& options);
-  ~Assembly();
-  Assembly(const Assembly&) = delete;
-  Assembly& operator=(const Assembly&) = delete;
+  // `log` must outlive the NodeRuntime.
+  [[nodiscard]] static Result<std::unique_ptr<NodeRuntime>> open(const Config& config,
+                                                                 const Log& log,
+                                                                 const Options& options);
+  ~NodeRuntime();
+  NodeRuntime(const NodeRuntime&) = delete;
+  NodeRuntime& operator=(const NodeRuntime&) = delete;
 
   // Runs the event loop until stop() has finished or loop().stop() is called. See also
   // Options::ends_by_itself.
   void run() { loop_->run(); }
-  enum class Others { kGoOn, kStopToo };
+  enum class StopScope { kGoOn, kStopToo };
   // Shuts down gracefully: transfers leaderships (unless the other nodes stop too), finishes
   // requests in progress, and then ends run(). Takes at most Config::stop_timeout. A second call
   // stops at once.
-  void stop(Others others = Others::kGoOn);
+  void stop(StopScope others = StopScope::kGoOn);
   // Reloads the TLS certificate, its key and the CA certificate, and logs the result. If loading
   // fails, the previous certificates and key stay in use. Open connections are not affected. The
   // node also reloads these files automatically when they change.
@@ -108,7 +109,7 @@ class Assembly {
   [[nodiscard]] Services& services() { return *services_; }
   // Returns the node's in-memory cache. If Options::shared_cache is set, any thread may call hit()
   // on it.
-  [[nodiscard]] coherence::Front& cache_memory() { return node_->cache(); }
+  [[nodiscard]] coherence::CacheFront& cache_memory() { return node_->cache(); }
   [[nodiscard]] NodeAdmin& admin() { return *admin_; }
   [[nodiscard]] const Config& config() const { return config_; }
   // These return the ports on which the node listens. If the configuration specifies port 0, the
@@ -117,7 +118,7 @@ class Assembly {
   [[nodiscard]] uint16_t resp_port() const { return resp_port_; }
 
  private:
-  Assembly(const Config& config, const Log& log, const Options& options);
+  NodeRuntime(const Config& config, const Log& log, const Options& options);
 
   [[nodiscard]] Status reserve_descriptors();
   [[nodiscard]] Status open_net();
@@ -156,13 +157,13 @@ class Assembly {
   std::unique_ptr<os::Loop> loop_;
   std::unique_ptr<os::Disk> disk_;
   std::unique_ptr<os::Net> net_;
-  std::unique_ptr<rpc::PackingNet> packing_;  // wraps net_ with compression
+  std::unique_ptr<rpc::CompressingNet> packing_;  // wraps net_ with compression
   std::unique_ptr<node::SpillFiles> spill_;
   state::Registry registry_;
   std::unique_ptr<os::MappedFile> crash_file_;
   std::unique_ptr<node::Node> node_;
-  std::unique_ptr<MemoryWatch> memory_;
-  std::unique_ptr<DiskWatch> disk_watch_;
+  std::unique_ptr<MemoryMonitor> memory_;
+  std::unique_ptr<DiskMonitor> disk_watch_;
   std::unique_ptr<LongCommands> long_commands_;
   std::unique_ptr<SkipVotes> skip_votes_;
   std::unique_ptr<node::Placement> placement_;
@@ -172,8 +173,8 @@ class Assembly {
   std::unique_ptr<NodeAdmin> admin_;
   std::unique_ptr<Console> console_;
   std::unique_ptr<PasswordWorker> passwords_;
-  std::unique_ptr<Audit> audit_;  // Null if access control is off; `gate_` is then null too.
-  std::unique_ptr<NodeGate> gate_;
+  std::unique_ptr<AuditLog> audit_;  // Null if access control is off; `gate_` is then null too.
+  std::unique_ptr<NodeAuthenticator> gate_;
   std::unique_ptr<NodeAccess> access_;
   std::unique_ptr<kv::Api> kv_;
   std::unique_ptr<KeyGroups> key_groups_;  // tells kv_ which groups store the keys
@@ -186,8 +187,8 @@ class Assembly {
   std::unique_ptr<resp::Frontend> resp_;
   uint16_t resp_port_ = 0;
   std::unique_ptr<resp::Frontend> sentinel_;  // null without a Sentinel port
-  std::unique_ptr<Declarer> declarer_;
-  Chronicle chronicle_{log_};
+  std::unique_ptr<Provisioner> declarer_;
+  ClusterEventLogger chronicle_{log_};
   bool ready_ = false;       // the readiness that was last logged
   std::string why_ = "new";  // the reason for being unready; empty if ready
   Instant why_since_;

@@ -9,7 +9,7 @@
 
 namespace quorate::server {
 
-void Chronicle::observe(const http::ClusterStatus& status) {
+void ClusterEventLogger::observe(const http::ClusterStatus& status) {
   // If the cluster's identity is empty, the node has no cluster map yet and knows only its
   // configuration.
   if (!status.identity.empty()) {
@@ -19,7 +19,7 @@ void Chronicle::observe(const http::ClusterStatus& status) {
   }
 }
 
-void Chronicle::check_peers(const http::ClusterStatus& status) {
+void ClusterEventLogger::check_peers(const http::ClusterStatus& status) {
   const bool is_first = peers_.empty();
   for (const http::NodeStatus& node : status.nodes) {
     Peer& peer = peers_.try_emplace(node.id, Peer{is_first ? node.state : "", true}).first->second;
@@ -47,7 +47,7 @@ void Chronicle::check_peers(const http::ClusterStatus& status) {
   }
 }
 
-void Chronicle::check_leaders(const http::ClusterStatus& status) {
+void ClusterEventLogger::check_leaders(const http::ClusterStatus& status) {
   std::map<std::pair<NodeId, NodeId>, std::vector<GroupId>> moved;  // by old and new leader
   for (const http::GroupStatus& group : status.groups) {
     if (group.leader.none()) {
@@ -67,7 +67,7 @@ void Chronicle::check_leaders(const http::ClusterStatus& status) {
 
 // Logs a warning once it has appeared in several polls in a row. While replicas move, the warnings
 // change with each poll and would flood the log.
-void Chronicle::check_warnings(const http::ClusterStatus& status) {
+void ClusterEventLogger::check_warnings(const http::ClusterStatus& status) {
   constexpr int kStablePolls = 5;
   std::map<std::string, int> seen;
   for (const std::string& warning : status.warnings) {
@@ -79,7 +79,8 @@ void Chronicle::check_warnings(const http::ClusterStatus& status) {
   warnings_ = std::move(seen);
 }
 
-void Chronicle::observe(const node::Counters& counters, const node::Retries& retries, Instant now) {
+void ClusterEventLogger::observe(const node::Counters& counters,
+                                 const node::BackgroundFailures& retries, Instant now) {
   if (const uint64_t before = std::exchange(snapshots_installed_, counters.snapshots_installed);
       before != snapshots_installed_) {
     log_.info("rebuild", {{"replicas", snapshots_installed_ - before},
@@ -111,7 +112,7 @@ void Chronicle::observe(const node::Counters& counters, const node::Retries& ret
     throttled_ = {counters.throttled_micros, now + kBetweenRetries};
   }
   for (const auto& [work, kind] : retries.kinds) {
-    Told& told = retries_[work];
+    LogThrottle& told = retries_[work];
     if (told.count != kind.count && now >= told.again) {
       log_.warning(
           "retry",
@@ -121,7 +122,7 @@ void Chronicle::observe(const node::Counters& counters, const node::Retries& ret
   }
 }
 
-void Chronicle::observe_halts(const std::map<GroupId, std::string>& halted) {
+void ClusterEventLogger::observe_halts(const std::map<GroupId, std::string>& halted) {
   for (const auto& [group, why] : halted) {
     if (!halted_.contains(group) || halted_.at(group) != why) {
       log_.error("halted", {{"group", group.value()}, {"why", why}});
@@ -135,7 +136,7 @@ void Chronicle::observe_halts(const std::map<GroupId, std::string>& halted) {
   halted_ = halted;
 }
 
-void Chronicle::observe_clock(const env::Clock& clock) {
+void ClusterEventLogger::observe_clock(const env::Clock& clock) {
   constexpr Duration kStepMin = Duration::seconds(1);
   const Instant now = clock.now();
   const Duration offset = Duration::micros(clock.wall().micros()) - Duration::nanos(now.nanos());

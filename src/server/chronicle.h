@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Chronicle: logs changes in the cluster as this node sees them: peers that die or return,
+// ClusterEventLogger: logs changes in the cluster as this node sees them: peers that die or return,
 // membership, leaders, installed snapshots, halted replicas, and failed background work.
 //
 // It compares each status with the previous one, so a change that is undone in between is not
@@ -18,16 +18,17 @@
 
 namespace quorate::server {
 
-class Chronicle {
+class ClusterEventLogger {
  public:
   // The minimum interval between log lines for the same kind of failure.
   static constexpr Duration kBetweenRetries = Duration::seconds(10);
 
   // `log` must outlive this object.
-  explicit Chronicle(const Log& log) : log_(log) {}
+  explicit ClusterEventLogger(const Log& log) : log_(log) {}
 
   void observe(const http::ClusterStatus& status);
-  void observe(const node::Counters& counters, const node::Retries& retries, Instant now);
+  void observe(const node::Counters& counters, const node::BackgroundFailures& retries,
+               Instant now);
   // A replica halts (stops applying entries) if, for example, it cannot decode an entry. Logs the
   // replicas that were halted or resumed since the last call. `halted` maps the group of each
   // halted replica to the reason.
@@ -40,7 +41,7 @@ class Chronicle {
     std::string state;
     bool alive = false;
   };
-  struct Told {
+  struct LogThrottle {
     uint64_t count = 0;
     Instant again = {};
   };
@@ -53,12 +54,12 @@ class Chronicle {
   std::map<NodeId, Peer> peers_;
   std::map<GroupId, NodeId> leaders_;
   std::map<std::string, int> warnings_;  // for each warning, the polls in a row that showed it
-  std::map<std::string_view, Told> retries_;
+  std::map<std::string_view, LogThrottle> retries_;
   uint64_t snapshots_installed_ = 0;
   uint64_t states_unequal_ = 0;
   uint64_t slow_disk_transfers_ = 0;
-  Told throttled_;  // counts microseconds
-  Told flow_control_;
+  LogThrottle throttled_;  // counts microseconds
+  LogThrottle flow_control_;
   std::map<GroupId, std::string> halted_;
   std::optional<Duration> clock_offset_;  // the system clock minus the monotonic clock
 };

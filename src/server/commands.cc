@@ -95,8 +95,8 @@ int audit_main(const Words& words) {
   if (!arguments.ok()) {
     return wrong_usage("audit", arguments.status().message());
   }
-  const AuditCheck::Known known = {arguments->value("--after").value_or(""),
-                                   arguments->value("--with").value_or("")};
+  const AuditCheck::KnownHashes known = {arguments->value("--after").value_or(""),
+                                         arguments->value("--with").value_or("")};
   for (const auto& [flag, chain] : arguments->flags) {
     if (!is_chain(chain)) {
       return wrong_usage("audit", flag + " must be a chain value of 64 hexadecimal digits");

@@ -27,7 +27,7 @@ class Parser {
   ParsedFile run() {
     for (skip_blank(true); at_ < text_.size(); skip_blank(true)) {
       name_.clear();
-      within_ = Within::kLine;
+      within_ = SkipExtent::kLine;
       if (const Status status = statement(); !status.ok()) {
         out_.problems.push_back({origin(), status.message(), name_});
         pass_over();
@@ -38,7 +38,7 @@ class Parser {
 
  private:
   // How much to skip after an error: the rest of the line, of the list, or of the section.
-  enum class Within : uint8_t { kLine, kList, kSection };
+  enum class SkipExtent : uint8_t { kLine, kList, kSection };
 
   [[nodiscard]] std::string origin() const {
     return std::string(file_) + ":" + std::to_string(line_);
@@ -72,8 +72,8 @@ class Parser {
   [[nodiscard]] bool begins_again() const {
     const std::string_view line = text_.substr(at_, text_.find('\n', at_) - at_);
     const bool is_section = line[0] == '[';
-    return within_ == Within::kLine || is_section ||
-           (within_ == Within::kList && is_bare(line[0]) && line.find('=') != line.npos);
+    return within_ == SkipExtent::kLine || is_section ||
+           (within_ == SkipExtent::kList && is_bare(line[0]) && line.find('=') != line.npos);
   }
 
   // Skips spaces and comments. If `lines` is true, it also skips line ends.
@@ -114,7 +114,7 @@ class Parser {
     skip_blank(false);
     section_ = bare();
     skip_blank(false);
-    within_ = section_.empty() ? Within::kSection : Within::kLine;
+    within_ = section_.empty() ? SkipExtent::kSection : SkipExtent::kLine;
     if (section_.empty() || !consume(']')) {
       return wrong("a section must be written as [name]");
     }
@@ -153,7 +153,7 @@ class Parser {
 
   Status list(Setting& setting) {
     setting.list = true;
-    within_ = Within::kList;
+    within_ = SkipExtent::kList;
     skip_blank(true);
     while (!consume(']')) {
       RETURN_IF_ERROR(value(setting));
@@ -163,7 +163,7 @@ class Parser {
       }
       skip_blank(true);
     }
-    within_ = Within::kLine;
+    within_ = SkipExtent::kLine;
     return Status::success();
   }
 
@@ -220,7 +220,7 @@ class Parser {
   int line_ = 1;
   std::string section_;
   std::string name_;  // the name of the setting being parsed
-  Within within_ = Within::kLine;
+  SkipExtent within_ = SkipExtent::kLine;
   ParsedFile out_;
 };
 
@@ -273,7 +273,7 @@ Setting from_text(const ConfigKey& key, std::string_view text, std::string origi
   return setting;
 }
 
-class Collector {
+class SettingsCollector {
  public:
   void problem(const std::string& origin, const std::string& text) {
     if (!problems_.empty()) {
@@ -380,8 +380,8 @@ class Collector {
   std::set<std::string> broken_;
 };
 
-Collector collect(const ConfigSources& sources) {
-  Collector collector;
+SettingsCollector collect(const ConfigSources& sources) {
+  SettingsCollector collector;
   for (const ConfigKey& key : config_keys()) {
     collector.add(from_text(key, key.fallback, "default"));
   }
@@ -420,7 +420,7 @@ bool collide(const Address& left, uint32_t ports, const Address& right) {
 
 using Keys = std::initializer_list<std::string_view>;
 
-void check_times(const Config& config, Collector& collector) {
+void check_times(const Config& config, SettingsCollector& collector) {
   constexpr std::string_view kMinKey = "consensus.election_timeout_min";
   constexpr std::string_view kMaxKey = "consensus.election_timeout_max";
   constexpr std::string_view kHeartbeat = "consensus.heartbeat_interval";
@@ -440,7 +440,7 @@ void check_times(const Config& config, Collector& collector) {
           "consensus.heartbeat_interval must be at least 1ms");
 }
 
-void check_addresses(const Config& config, Collector& collector) {
+void check_addresses(const Config& config, SettingsCollector& collector) {
   const auto apart = [&](std::string_view left, const Address& at, std::string_view right,
                          const Address& other) {
     if (!collector.sound({left, right})) {
@@ -472,7 +472,7 @@ void check_addresses(const Config& config, Collector& collector) {
   }
 }
 
-void check_processes(const Config& config, Collector& collector) {
+void check_processes(const Config& config, SettingsCollector& collector) {
   const auto require = [&](bool holds, const std::string& text) {
     if (!holds && config.processes > 1) {
       collector.problem("config", "with several processes, " + text);
@@ -494,7 +494,7 @@ void check_processes(const Config& config, Collector& collector) {
 }
 
 // Runs the checks that involve several settings.
-void check_whole(const Config& config, Collector& collector) {
+void check_whole(const Config& config, SettingsCollector& collector) {
   check_times(config, collector);
   check_addresses(config, collector);
   check_processes(config, collector);
@@ -536,7 +536,7 @@ void find_tls_files(Config& config) {
 // Fills in the advertised addresses if none are set and the node listens on every interface. They
 // come from the node's own entry in cluster.nodes. A node without peers uses the machine's host
 // name.
-void find_advertised(const std::string& host_name, Config& config, Collector& collector) {
+void find_advertised(const std::string& host_name, Config& config, SettingsCollector& collector) {
   const auto own =
       std::find_if(config.cluster_nodes.begin(), config.cluster_nodes.end(),
                    [&config](const ClusterNode& each) { return each.id == config.node; });
@@ -615,7 +615,7 @@ std::string variable_of(std::string_view name) { return "QUORATE_" + spelled(nam
 std::string flag_of(std::string_view name) { return "--" + spelled(name, '-', false); }
 
 Result<Config> load_config(const ConfigSources& sources) {
-  Collector collector = collect(sources);
+  SettingsCollector collector = collect(sources);
   Config config;
   collector.apply(config);
   find_tls_files(config);
@@ -706,7 +706,7 @@ std::vector<std::string> doubts_about_variables(const std::vector<std::string>& 
 }
 
 std::string show_config(const ConfigSources& sources) {
-  const Collector collector = collect(sources);
+  const SettingsCollector collector = collect(sources);
   std::string text;
   std::string_view section;
   for (const ConfigKey& key : config_keys()) {

@@ -29,15 +29,15 @@ Result<uint64_t> read_count(std::string_view text, uint64_t min, uint64_t max) {
   return value;
 }
 
-struct Suffix {
+struct UnitSuffix {
   std::string_view text;
   uint64_t factor;
 };
 
 // Parses a number followed by one of the unit suffixes, and returns it multiplied by the unit.
-Result<uint64_t> read_scaled(std::string_view text, std::span<const Suffix> suffixes,
+Result<uint64_t> read_scaled(std::string_view text, std::span<const UnitSuffix> suffixes,
                              const char* expected) {
-  for (const Suffix& suffix : suffixes) {
+  for (const UnitSuffix& suffix : suffixes) {
     if (text.size() > suffix.text.size() && text.ends_with(suffix.text)) {
       const Result<uint64_t> count =
           read_count(text.substr(0, text.size() - suffix.text.size()), 0, UINT32_MAX);
@@ -51,7 +51,7 @@ Result<uint64_t> read_scaled(std::string_view text, std::span<const Suffix> suff
 
 template <Duration Config::*field>
 Status duration(Config& config, const Values& values) {
-  static constexpr Suffix kSuffixes[] = {
+  static constexpr UnitSuffix kSuffixes[] = {
       {"us", 1}, {"ms", 1'000}, {"s", 1'000'000}, {"m", 60'000'000}, {"h", 3'600'000'000}};
   const Result<uint64_t> micros =
       read_scaled(values[0], kSuffixes, "must be a duration such as 50us, 150ms, 10s, 5m or 1h");
@@ -488,7 +488,7 @@ const ConfigKey* find_config_key(std::string_view name) {
 }
 
 Result<uint64_t> parse_size(std::string_view text) {
-  static constexpr Suffix kSuffixes[] = {
+  static constexpr UnitSuffix kSuffixes[] = {
       {"KiB", 1 << 10}, {"MiB", 1 << 20}, {"GiB", 1 << 30}, {"", 1}};
   return read_scaled(text, kSuffixes, "must be a size such as 65536, 64KiB, 64MiB or 1GiB");
 }

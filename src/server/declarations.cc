@@ -174,7 +174,7 @@ Status add_section(const std::string& heading, const SectionKeys& keys, const Co
   return Status::success();
 }
 
-bool has_wishes(const kv::KeyspaceSettings& settings, const kv::Keyspaces::Wishes& wishes) {
+bool has_wishes(const kv::KeyspaceSettings& settings, const kv::Keyspaces::SettingsUpdate& wishes) {
   return wishes.keys_max.value_or(settings.keys_max) == settings.keys_max &&
          wishes.bytes_max.value_or(settings.bytes_max) == settings.bytes_max;
 }
@@ -240,9 +240,9 @@ Result<Declarations> read_declarations(const Config& config) {
   return all;
 }
 
-// ---- Declarer -----------------------------------------------------------------------------------
+// ---- Provisioner --------------------------------------------------------------------------------
 
-void Declarer::poll(Instant now) {
+void Provisioner::poll(Instant now) {
   if (is_running_ || step_ == all_.keyspaces.size() + all_.users.size() ||
       (failures_ > 0 && now < begun_ + kDeclareRetryPause) || parts_.placement.state() == nullptr) {
     return;
@@ -256,7 +256,7 @@ void Declarer::poll(Instant now) {
   }
 }
 
-void Declarer::declare_keyspace(const Declarations::Keyspace& wanted) {
+void Provisioner::declare_keyspace(const Declarations::Keyspace& wanted) {
   const auto on_stored = [this, &wanted](const Status& status, const kv::Keyspace&) {
     if (!status.ok()) {
       return end_step(status);
@@ -266,7 +266,7 @@ void Declarer::declare_keyspace(const Declarations::Keyspace& wanted) {
   parts_.keyspaces.find(wanted.name, [this, &wanted, on_stored](const Status& status,
                                                                 const kv::Keyspace& found) {
     if (status.code() == Code::kNotFound ||
-        found.settings.stage == kv::KeyspaceSettings::Stage::kDropping) {
+        found.settings.stage == kv::KeyspaceSettings::LifecycleStage::kDropping) {
       parts_.keyspaces.create({wanted.name, wanted.partitions.value_or(1), wanted.wishes},
                               on_stored);
     } else if (status.ok() && wanted.partitions && *wanted.partitions != found.partitions.size()) {
@@ -279,7 +279,7 @@ void Declarer::declare_keyspace(const Declarations::Keyspace& wanted) {
   });
 }
 
-void Declarer::store_settings(const Declarations::Keyspace& wanted) {
+void Provisioner::store_settings(const Declarations::Keyspace& wanted) {
   parts_.keyspaces.resolve(wanted.name, [this, &wanted](const Status& status, kv::KeyspaceId id) {
     if (!status.ok() || wanted.settings.empty()) {
       return end_step(status);
@@ -291,7 +291,8 @@ void Declarer::store_settings(const Declarations::Keyspace& wanted) {
     }
     const std::vector<GroupId> groups = parts_.kv.groups_of(id, {});
     const auto join = std::make_shared<std::pair<size_t, Status>>(groups.size(), Status());
-    const auto on_answer = [this, join](const Result<kv::Ran>& ran, const state::Origin&) {
+    const auto on_answer = [this, join](const Result<kv::BatchResult>& ran,
+                                        const state::AnswerOrigin&) {
       auto& [groups_left, failure] = *join;
       if (!ran.ok()) {
         failure = ran.status();
@@ -304,7 +305,8 @@ void Declarer::store_settings(const Declarations::Keyspace& wanted) {
       }
     };
     for (const GroupId group : groups) {
-      parts_.kv.run(group, {.kind = kv::Run::Kind::kAtomic, .keyspace = id, .commands = commands},
+      parts_.kv.run(group,
+                    {.kind = kv::RedisBatch::Kind::kAtomic, .keyspace = id, .commands = commands},
                     {}, on_answer);
     }
   });
@@ -312,7 +314,7 @@ void Declarer::store_settings(const Declarations::Keyspace& wanted) {
 
 // Creates or updates a user. An unchanged password is not hashed again: the new salt would change
 // the hash, and every node would have to repeat the slow password check for its open connections.
-void Declarer::declare_user(const Declarations::User& wanted) {
+void Provisioner::declare_user(const Declarations::User& wanted) {
   const std::optional<meta::Principal> found =
       parts_.placement.state()->principal(meta::PrincipalKind::kUser, wanted.name);
   const auto store = [this, &wanted, found](bool has_password) {
@@ -333,7 +335,7 @@ void Declarer::declare_user(const Declarations::User& wanted) {
   }
 }
 
-void Declarer::end_step(const Status& status) {
+void Provisioner::end_step(const Status& status) {
   is_running_ = false;
   const size_t keyspaces = all_.keyspaces.size();
   std::string section;

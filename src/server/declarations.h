@@ -23,7 +23,7 @@ struct Declarations {
   struct Keyspace {
     std::string name;
     std::optional<uint32_t> partitions = {};
-    kv::Keyspaces::Wishes wishes = {};
+    kv::Keyspaces::SettingsUpdate wishes = {};
     // Pairs of a name and a value, as in CONFIG SET.
     std::vector<std::pair<std::string_view, std::string>> settings = {};
   };
@@ -43,20 +43,21 @@ struct Declarations {
 
 // Applies the keyspaces and then the users, one at a time. So a user cannot log in before its
 // keyspace has its quota and eviction policy.
-class Declarer {
+class Provisioner {
  public:
-  // The objects in Parts must outlive the Declarer. The Declarer must not be destroyed until the
-  // node has completed or failed all pending requests, because their callbacks use the Declarer.
-  struct Parts {
+  // The objects in Dependencies must outlive the Provisioner. The Provisioner must not be destroyed
+  // until the node has completed or failed all pending requests, because their callbacks use the
+  // Provisioner.
+  struct Dependencies {
     kv::Api& kv;
     kv::Keyspaces& keyspaces;
     node::Placement& placement;
     NodeAccess& access;
     PasswordWorker& passwords;
-    listener::Gate* gate;  // null without access control; the file then declares no users
+    listener::Authenticator* gate;  // null without access control; the file then declares no users
     const Log& log;
   };
-  Declarer(const Parts& parts, Declarations declarations)
+  Provisioner(const Dependencies& parts, Declarations declarations)
       : parts_(parts), all_(std::move(declarations)) {}
 
   // Starts the next step if one is due. Call it periodically while the node is ready.
@@ -68,7 +69,7 @@ class Declarer {
   void declare_user(const Declarations::User& wanted);
   void end_step(const Status& status);
 
-  Parts parts_;
+  Dependencies parts_;
   const Declarations all_;
   size_t step_ = 0;  // index of the current step: first the keyspaces, then the users
   bool is_running_ = false;

@@ -40,7 +40,7 @@ std::map<GroupId, uint64_t> snapshot_sizes(node::Node& node) {
 
 }  // namespace
 
-void DiskWatch::poll(Instant now) {
+void DiskMonitor::poll(Instant now) {
   if (now < next_poll_at_) {
     return;
   }
@@ -52,13 +52,14 @@ void DiskWatch::poll(Instant now) {
     return;
   }
   const uint64_t reserve = reserve_bytes(groups, space->total_bytes);
-  const uint64_t needed = reserve + (shortage_ == Shortage::kHere ? reserve / kHysteresisParts : 0);
+  const uint64_t needed =
+      reserve + (shortage_ == DiskShortage::kHere ? reserve / kHysteresisParts : 0);
   if (space->free_bytes < needed) {
-    set_shortage(Shortage::kHere, space->free_bytes, reserve);
+    set_shortage(DiskShortage::kHere, space->free_bytes, reserve);
     compact_log(groups, space->free_bytes, now);
   } else {
-    set_shortage(are_peers_short(groups) ? Shortage::kAtPeers : Shortage::kNone, space->free_bytes,
-                 reserve);
+    set_shortage(are_peers_short(groups) ? DiskShortage::kAtPeers : DiskShortage::kNone,
+                 space->free_bytes, reserve);
   }
   Metrics& metrics = parts_.metrics;
   set_gauge(metrics, "quorate_disk_free_bytes",
@@ -74,7 +75,7 @@ void DiskWatch::poll(Instant now) {
 // snapshot must fit, because a node writes one snapshot at a time and only then removes the old
 // one. (3) A second copy of the data that is not in any snapshot yet must fit, because no segment
 // is freed until all groups have written their snapshots.
-uint64_t DiskWatch::reserve_bytes(const std::vector<GroupId>& groups, uint64_t disk_bytes) const {
+uint64_t DiskMonitor::reserve_bytes(const std::vector<GroupId>& groups, uint64_t disk_bytes) const {
   std::map<GroupId, uint64_t> saved = snapshot_sizes(parts_.node);
   uint64_t largest = 0;
   uint64_t growth = 0;
@@ -88,7 +89,7 @@ uint64_t DiskWatch::reserve_bytes(const std::vector<GroupId>& groups, uint64_t d
   return std::min(log, disk_bytes / kLogReserveParts) + largest + growth;
 }
 
-bool DiskWatch::are_peers_short(const std::vector<GroupId>& groups) const {
+bool DiskMonitor::are_peers_short(const std::vector<GroupId>& groups) const {
   const node::Peers& peers = parts_.node.peers();
   const auto is_short = [&](NodeId node) {
     return node != parts_.node.id() && peers.report_of(node).is_short_of_disk;
@@ -100,21 +101,21 @@ bool DiskWatch::are_peers_short(const std::vector<GroupId>& groups) const {
          });
 }
 
-void DiskWatch::set_shortage(Shortage shortage, uint64_t free_bytes, uint64_t reserve) {
+void DiskMonitor::set_shortage(DiskShortage shortage, uint64_t free_bytes, uint64_t reserve) {
   if (shortage == shortage_) {
     return;
   }
   shortage_ = shortage;
   node::Node::ServiceSet refused;
   for (const verb::ServiceInfo& service : all_services()) {
-    refused.set(static_cast<size_t>(service.id), shortage != Shortage::kNone);
+    refused.set(static_cast<size_t>(service.id), shortage != DiskShortage::kNone);
   }
   parts_.node.set_short_of_disk(refused);
-  parts_.node.report_short_of_disk(shortage == Shortage::kHere);
+  parts_.node.report_short_of_disk(shortage == DiskShortage::kHere);
   const char* what = "writes that add data are accepted again";
-  if (shortage == Shortage::kHere) {
+  if (shortage == DiskShortage::kHere) {
     what = "the disk is nearly full, so writes that add data are refused";
-  } else if (shortage == Shortage::kAtPeers) {
+  } else if (shortage == DiskShortage::kAtPeers) {
     what = "the disks of other nodes are nearly full, so writes that add data are refused";
   }
   parts_.log.warning("disk", {{"free_bytes", free_bytes}, {"reserve", reserve}, {"what", what}});
@@ -122,7 +123,8 @@ void DiskWatch::set_shortage(Shortage shortage, uint64_t free_bytes, uint64_t re
 
 // Frees disk space by requesting snapshots. All groups share the segments of the log, so all must
 // take a snapshot before a segment can be freed. The new snapshots also drop deleted data.
-void DiskWatch::compact_log(const std::vector<GroupId>& groups, uint64_t free_bytes, Instant now) {
+void DiskMonitor::compact_log(const std::vector<GroupId>& groups, uint64_t free_bytes,
+                              Instant now) {
   wal::Wal& wal = parts_.node.storage().wal();
   wal.give_back_spares();
   const uint64_t written = wal.stats().bytes - written_at_compaction_;

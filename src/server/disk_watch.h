@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// DiskWatch: keeps a reserve of disk space, so that a node with a nearly full disk can still serve
-// reads, deletions and backups.
+// DiskMonitor: keeps a reserve of disk space, so that a node with a nearly full disk can still
+// serve reads, deletions and backups.
 //
 // When the free space falls below the reserve, the node refuses the commands that add data, as it
 // does when memory is short. The other commands still make the log grow, so the node compacts the
@@ -20,34 +20,34 @@
 
 namespace quorate::server {
 
-class DiskWatch {
+class DiskMonitor {
  public:
   // All parts must outlive this object.
-  struct Parts {
+  struct Dependencies {
     const Config& config;
     node::Node& node;
     Metrics& metrics;
     const Log& log;
   };
-  explicit DiskWatch(const Parts& parts) : parts_(parts) {}
+  explicit DiskMonitor(const Dependencies& parts) : parts_(parts) {}
 
   // Checks the free space, and starts or stops refusing writes. Should be called several times a
   // second.
   void poll(Instant now);
   // True if the disk of this node is nearly full.
-  [[nodiscard]] bool is_short() const { return shortage_ == Shortage::kHere; }
+  [[nodiscard]] bool is_short() const { return shortage_ == DiskShortage::kHere; }
 
  private:
-  enum class Shortage : uint8_t { kNone, kHere, kAtPeers };
+  enum class DiskShortage : uint8_t { kNone, kHere, kAtPeers };
 
   [[nodiscard]] uint64_t reserve_bytes(const std::vector<GroupId>& groups,
                                        uint64_t disk_bytes) const;
   [[nodiscard]] bool are_peers_short(const std::vector<GroupId>& groups) const;
-  void set_shortage(Shortage shortage, uint64_t free_bytes, uint64_t reserve);
+  void set_shortage(DiskShortage shortage, uint64_t free_bytes, uint64_t reserve);
   void compact_log(const std::vector<GroupId>& groups, uint64_t free_bytes, Instant now);
 
-  const Parts parts_;
-  Shortage shortage_ = Shortage::kNone;
+  const Dependencies parts_;
+  DiskShortage shortage_ = DiskShortage::kNone;
   Instant next_poll_at_;
   Instant next_compaction_at_;
   // The total bytes that had been written to the log at the last compaction.

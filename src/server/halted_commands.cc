@@ -73,10 +73,10 @@ class CommandFile {
 
 }  // namespace
 
-Result<std::vector<node::Skip>> read_skip_files(env::Disk& disk) {
+Result<std::vector<node::SkippedCommand>> read_skip_files(env::Disk& disk) {
   const Result<std::vector<std::string>> names = disk.list("");
   RETURN_IF_ERROR(names);
-  std::vector<node::Skip> skips;
+  std::vector<node::SkippedCommand> skips;
   for (const std::string& name : *names) {
     const bool is_confirmed = name.starts_with(kSkippedPrefix);
     if (!is_confirmed && !name.starts_with(kSkipPrefix)) {
@@ -84,13 +84,14 @@ Result<std::vector<node::Skip>> read_skip_files(env::Disk& disk) {
     }
     const std::string stem = name.substr(0, name.find('.'));
     const auto command = node::CommandId::parse(stem.substr(stem.find('-') + 1));
-    if (!command.has_value() || name != node::Skip::file_of(*command, is_confirmed)) {
+    if (!command.has_value() || name != node::SkippedCommand::file_of(*command, is_confirmed)) {
       return Status(Code::kInvalidArgument,
                     "the file " + name +
                         " in the data directory has an invalid command number or checksum; remove "
                         "it, and copy the name of the skip file from the message about the halt");
     }
-    if (is_confirmed || std::ranges::count(*names, node::Skip::file_of(*command, true)) == 0) {
+    if (is_confirmed ||
+        std::ranges::count(*names, node::SkippedCommand::file_of(*command, true)) == 0) {
       skips.push_back({*command, is_confirmed});
     }
   }
@@ -102,7 +103,8 @@ Result<std::vector<node::Skip>> read_skip_files(env::Disk& disk) {
 }
 
 Status confirm_skip_file(env::Disk& disk, const node::CommandId& command) {
-  RETURN_IF_ERROR(disk.rename(node::Skip::file_of(command), node::Skip::file_of(command, true)));
+  RETURN_IF_ERROR(disk.rename(node::SkippedCommand::file_of(command),
+                              node::SkippedCommand::file_of(command, true)));
   return disk.sync_directory("");
 }
 

@@ -17,7 +17,7 @@
 namespace quorate::server {
 
 // Returns the commands that the operator wants skipped, or an error if a skip file is invalid.
-[[nodiscard]] Result<std::vector<node::Skip>> read_skip_files(env::Disk& disk);
+[[nodiscard]] Result<std::vector<node::SkippedCommand>> read_skip_files(env::Disk& disk);
 
 // Durably records that all replicas have agreed to skip the command.
 [[nodiscard]] Status confirm_skip_file(env::Disk& disk, const node::CommandId& command);

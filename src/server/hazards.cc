@@ -9,16 +9,16 @@
 
 namespace quorate::server {
 
-using meta::Site;
+using meta::NodeLocation;
 
-std::string Hazard::sentence() const {
+std::string QuorumRisk::sentence() const {
   return "If " + (host.empty() ? "zone " + zone : "host " + host) + " fails, " +
          (groups.size() == 1 ? "group " : "groups ") + list_of_groups(groups) +
          " will have no majority.";
 }
 
-std::vector<Hazard> find_hazards(const http::ClusterStatus& status) {
-  std::map<Site, std::set<NodeId>> domains;
+std::vector<QuorumRisk> find_hazards(const http::ClusterStatus& status) {
+  std::map<NodeLocation, std::set<NodeId>> domains;
   size_t members = 0;
   for (const http::NodeStatus& node : status.nodes) {
     if (node.state != "removed") {
@@ -27,10 +27,10 @@ std::vector<Hazard> find_hazards(const http::ClusterStatus& status) {
       domains[{node.zone, node.host}].insert(node.id);
     }
   }
-  domains.erase(Site());
-  std::vector<Hazard> hazards;
+  domains.erase(NodeLocation());
+  std::vector<QuorumRisk> hazards;
   for (const auto& [site, nodes] : domains) {
-    Hazard hazard{site.zone, site.host, {}};
+    QuorumRisk hazard{site.zone, site.host, {}};
     for (const http::GroupStatus& group : status.groups) {
       const auto inside = static_cast<size_t>(std::ranges::count_if(
           group.voters, [&within = nodes](NodeId voter) { return within.contains(voter); }));

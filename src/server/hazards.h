@@ -16,7 +16,7 @@
 
 namespace quorate::server {
 
-struct Hazard {
+struct QuorumRisk {
   std::string zone;
   std::string host;  // empty: the whole zone
   std::vector<GroupId> groups;
@@ -24,7 +24,7 @@ struct Hazard {
   [[nodiscard]] std::string sentence() const;
 };
 
-[[nodiscard]] std::vector<Hazard> find_hazards(const http::ClusterStatus& status);
+[[nodiscard]] std::vector<QuorumRisk> find_hazards(const http::ClusterStatus& status);
 // Formats group ids for a message, such as "1,4,7" or "1,2,3,4,5,6,7,8 and 90 more".
 [[nodiscard]] std::string list_of_groups(const std::vector<GroupId>& groups);
 

@@ -37,7 +37,7 @@ constexpr uint64_t kLargeStringBytes = 128 * 1024;
 // Such a command counts as copying the largest string.
 constexpr size_t kEstimatedWordsMax = 65'536;
 
-uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
+uint64_t copied_in(const kv::RedisBatch& run, const kv::State& state, Stamp now) {
   const kv::KeyspaceId keyspace = kv::keyspace_of(run.keyspace, run.db);
   uint64_t bytes = 0;
   std::vector<std::string_view> words;
@@ -51,7 +51,7 @@ uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
       }
       // Most commands would copy nothing even if their key held the largest possible string. Skip
       // those without looking up their keys.
-      const redis::Copied estimate = command->copied();
+      const redis::CopyEstimator estimate = command->copied();
       if (estimate(words, limits::kValueBytesMax) == 0) {
         continue;
       }
@@ -72,7 +72,7 @@ uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
   }
   // A pipeline pauses once it has copied limits::kValueBytesMax bytes. Its remaining commands are
   // then submitted again, and get their own estimate.
-  if (run.kind == kv::Run::Kind::kPipeline) {
+  if (run.kind == kv::RedisBatch::Kind::kPipeline) {
     return std::min<uint64_t>(bytes, limits::kValueBytesMax);
   }
   return bytes;
@@ -82,9 +82,9 @@ uint64_t copied_in(const kv::Run& run, const kv::State& state, Stamp now) {
 
 // Estimates the total size of the values that a query returns. For a paged query, the estimate uses
 // the same byte limit per page as the query does.
-class Read {
+class ReadSizeEstimator {
  public:
-  Read(const kv::State& state, Stamp now) : state_(state), now_(now) {}
+  ReadSizeEstimator(const kv::State& state, Stamp now) : state_(state), now_(now) {}
 
   uint64_t operator()(const kv::GetMany& query) const {
     uint64_t bytes = 0;
@@ -97,7 +97,7 @@ class Read {
   }
   uint64_t operator()(const kv::Scan& query) const {
     const kv::Answer answer = without_values(query);
-    const auto* const page = std::get_if<kv::Page>(&answer);
+    const auto* const page = std::get_if<kv::ScanPage>(&answer);
     uint64_t bytes = 0;
     for (size_t at = 0; page != nullptr && at < page->items.size() && bytes < byte_limit(query);
          ++at) {
@@ -107,7 +107,7 @@ class Read {
   }
   uint64_t operator()(const kv::Find& query) const {
     const kv::Answer answer = without_values(query);
-    const auto* const found = std::get_if<kv::Hits>(&answer);
+    const auto* const found = std::get_if<kv::FindResult>(&answer);
     uint64_t bytes = 0;
     for (size_t at = 0; found != nullptr && at < found->hits.size() && bytes < byte_limit(query);
          ++at) {
@@ -115,8 +115,8 @@ class Read {
     }
     return bytes;
   }
-  uint64_t operator()(const kv::Run& query) const { return copied_in(query, state_, now_); }
-  uint64_t operator()(const kv::Trail& query) const {
+  uint64_t operator()(const kv::RedisBatch& query) const { return copied_in(query, state_, now_); }
+  uint64_t operator()(const kv::ReadChangeFeed& query) const {
     if (query.after >= state_.revision()) {
       return 0;
     }
@@ -146,20 +146,20 @@ class Read {
   const Stamp now_;
 };
 
-// Returns true if the command may copy stored values. Only Redis commands (kv::Run), with or
+// Returns true if the command may copy stored values. Only Redis commands (kv::RedisBatch), with or
 // without a fence, can do that. This looks only at the type tag, so that Put, the most frequent
 // command, need not be decoded.
 bool may_copy(std::string_view command) {
-  return !command.empty() && (is<kv::Fenced>(command) || is<kv::Run>(command));
+  return !command.empty() && (is<kv::Fenced>(command) || is<kv::RedisBatch>(command));
 }
 
-uint64_t copied_by(std::string_view command, const state::Hosted& machine, Stamp now) {
+uint64_t copied_by(std::string_view command, const state::AnyMachine& machine, Stamp now) {
   const kv::State* const state = state::typed<kv::State>(&machine);
   const Result<kv::Command> decoded = kv::decode_command(command);
   if (state == nullptr || !decoded.ok()) {
     return 0;
   }
-  const kv::Run* const run = kv::run_of(*decoded);
+  const kv::RedisBatch* const run = kv::run_of(*decoded);
   if (run == nullptr) {
     return 0;
   }
@@ -172,19 +172,20 @@ bool is_search(std::string_view query) {
 
 // Returns true if the query may return a lot of data, judging only by its type tag. A single-key
 // query is not throttled. To get a large value throttled, the frontends request it with a GetMany
-// or a kv::Run instead.
+// or a kv::RedisBatch instead.
 bool may_read_much(std::string_view query) {
-  return !query.empty() && (is<kv::GetMany, kv::Query>(query) || is<kv::Run, kv::Query>(query) ||
-                            is_search(query) || is<kv::Trail, kv::Query>(query));
+  return !query.empty() &&
+         (is<kv::GetMany, kv::Query>(query) || is<kv::RedisBatch, kv::Query>(query) ||
+          is_search(query) || is<kv::ReadChangeFeed, kv::Query>(query));
 }
 
-uint64_t read_by(std::string_view query, const state::Hosted& machine, Stamp now) {
+uint64_t read_by(std::string_view query, const state::AnyMachine& machine, Stamp now) {
   const kv::State* const state = state::typed<kv::State>(&machine);
   const Result<kv::Query> decoded = kv::decode_query(query);
   if (state == nullptr || !decoded.ok()) {
     return 0;
   }
-  return std::visit(Read(*state, now), *decoded);
+  return std::visit(ReadSizeEstimator(*state, now), *decoded);
 }
 
 // ---- names --------------------------------------------------------------------------------------
@@ -193,7 +194,7 @@ uint64_t read_by(std::string_view query, const state::Hosted& machine, Stamp now
 // transaction.
 constexpr size_t kNamesMax = 5;
 
-std::optional<kv::Run> redis_run_in(const state::BatchCommand& command) {
+std::optional<kv::RedisBatch> redis_run_in(const state::BatchCommand& command) {
   if (command.service != state::ServiceId::kKv) {
     return std::nullopt;
   }
@@ -202,19 +203,19 @@ std::optional<kv::Run> redis_run_in(const state::BatchCommand& command) {
   if (!decoded.ok()) {
     return std::nullopt;
   }
-  const kv::Run* const run = kv::run_of(*decoded);
+  const kv::RedisBatch* const run = kv::run_of(*decoded);
   if (run == nullptr) {
     return std::nullopt;
   }
   return *run;
 }
 
-std::string name_of_run(const kv::Run& run) {
-  if (run.kind == kv::Run::Kind::kEffects) {
+std::string name_of_run(const kv::RedisBatch& run) {
+  if (run.kind == kv::RedisBatch::Kind::kEffects) {
     return "effects of a script";
   }
   std::vector<std::string_view> names;
-  if (run.kind == kv::Run::Kind::kAtomic) {
+  if (run.kind == kv::RedisBatch::Kind::kAtomic) {
     names.push_back("multi");
   }
   std::vector<std::string_view> words;
@@ -237,12 +238,12 @@ std::string name_of_run(const kv::Run& run) {
 }  // namespace
 
 std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& command) {
-  const std::optional<kv::Run> run = redis_run_in(command);
+  const std::optional<kv::RedisBatch> run = redis_run_in(command);
   if (!run.has_value()) {
     return std::nullopt;
   }
   std::vector<std::string_view> tested_keys;
-  for (const kv::Run::Watched& watched : run->watched) {
+  for (const kv::RedisBatch::WatchedKey& watched : run->watched) {
     tested_keys.push_back(watched.key);
   }
   for (const kv::Compare& compare : run->compares) {
@@ -261,8 +262,8 @@ std::optional<RedisCommands> redis_commands_in(const state::BatchCommand& comman
 // A script is identified by the first argument of the request's first speculative command, which is
 // its source, its SHA1 or the name of its function. For a geo command, it is the key. Slow reads
 // and transactions with WATCH have no such command, and count as one script.
-node::Sender sender_of(const state::BatchCommand& command) {
-  const std::optional<kv::Run> run = redis_run_in(command);
+node::FairnessKey sender_of(const state::BatchCommand& command) {
+  const std::optional<kv::RedisBatch> run = redis_run_in(command);
   if (!run.has_value()) {
     return {};
   }
@@ -282,9 +283,10 @@ node::Sender sender_of(const state::BatchCommand& command) {
 uint32_t flow_of_query(state::ServiceId service, std::string_view query) {
   query = state::without_routing(query);
   std::string_view name = query.substr(0, 1);
-  if (service == state::ServiceId::kKv && !query.empty() && is<kv::Run, kv::Query>(query)) {
+  if (service == state::ServiceId::kKv && !query.empty() && is<kv::RedisBatch, kv::Query>(query)) {
     const Result<kv::Query> decoded = kv::decode_query(query);
-    if (const kv::Run* const run = decoded.ok() ? std::get_if<kv::Run>(&*decoded) : nullptr) {
+    if (const kv::RedisBatch* const run =
+            decoded.ok() ? std::get_if<kv::RedisBatch>(&*decoded) : nullptr) {
       Reader reader(run->commands);
       (void)reader.varint();  // the number of words
       const redis::Command* const command = redis::find_command(reader.bytes());
@@ -296,7 +298,7 @@ uint32_t flow_of_query(state::ServiceId service, std::string_view query) {
   return static_cast<uint32_t>(hash64(name, static_cast<uint64_t>(service)));
 }
 
-node::Costs kv_costs() {
+node::CostEstimators kv_costs() {
   return {state::ServiceId::kKv, may_copy, copied_by, may_read_much, is_search, read_by};
 }
 

@@ -15,7 +15,7 @@
 
 namespace quorate::server {
 
-[[nodiscard]] node::Costs kv_costs();
+[[nodiscard]] node::CostEstimators kv_costs();
 
 struct RedisCommands {
   std::string name;                           // for the operator, such as "multi copy del"
@@ -25,7 +25,7 @@ struct RedisCommands {
   std::string_view otherwise;  // the commands that run instead if a condition is false
   uint64_t keyspace;
   uint32_t db;
-  std::string_view client;  // see kv::Run::client
+  std::string_view client;  // see kv::RedisBatch::client
   std::string_view user;
 };
 // Returns the Redis commands inside a command from the Raft log, or nullopt if it contains none.
@@ -33,6 +33,6 @@ struct RedisCommands {
 
 // The implementations of the members of node::Options that have the same names.
 [[nodiscard]] uint32_t flow_of_query(state::ServiceId service, std::string_view query);
-[[nodiscard]] node::Sender sender_of(const state::BatchCommand& command);
+[[nodiscard]] node::FairnessKey sender_of(const state::BatchCommand& command);
 
 }  // namespace quorate::server

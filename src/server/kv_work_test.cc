@@ -42,7 +42,7 @@ class Time final : public env::Clock, public env::Timer {
 
 // A node with a pacer and one group, which another node leads. The leader applies the commands when
 // answer() is called.
-class SlowNode final : public state::Proposer, private node::Pacer::Host {
+class SlowNode final : public state::Proposer, private node::Pacer::Delegate {
  public:
   explicit SlowNode(Time& time) : context_(time, time, options_) {
     options_.costs = kv_costs();
@@ -83,7 +83,7 @@ class SlowNode final : public state::Proposer, private node::Pacer::Host {
 
   std::vector<std::pair<std::string, state::Done>> waiting;
   std::vector<std::pair<std::string, state::Done>> reading;
-  std::unique_ptr<state::Hosted> machine = state::host<kv::State>();
+  std::unique_ptr<state::AnyMachine> machine = state::host<kv::State>();
   Index index;
   bool is_occupied = false;
   Duration shortest_timeout = Duration::seconds(60);
@@ -93,7 +93,7 @@ class SlowNode final : public state::Proposer, private node::Pacer::Host {
   state::LocalRead peek(GroupId, state::ServiceId, bool must_rest) override {
     return {must_rest && is_occupied ? nullptr : machine.get(), Stamp::from_millis(1'000), {}};
   }
-  void pass(std::unique_ptr<node::Forwarded> request) override {
+  void pass(std::unique_ptr<node::ForwardedRequest> request) override {
     shortest_timeout = std::min(shortest_timeout, request->deadline - context_.clock.now());
     (request->kind == node::ForwardKind::kCommand ? waiting : reading)
         .emplace_back(request->body, std::move(request->done));
@@ -128,7 +128,7 @@ TEST_F(Paced, small_commands_that_copy_a_large_value_wait_for_each_other) {
   time_.advance(Duration::seconds(1));
   write(kv::Append{.key = "big", .value = "1"});
   write(kv::Append{.key = "big", .value = "2"});
-  write(kv::Touch{.key = "big", .lifetime = kv::Lifetime::lasting(Duration::seconds(9))});
+  write(kv::Touch{.key = "big", .lifetime = kv::Expiration::lasting(Duration::seconds(9))});
   write(kv::Append{.key = "small", .value = "3"});
   keys_.txn({.then = {kv::Get{.key = "big"}}}, {},
             [this](const auto& result, const auto&) { done_ += result.ok(); });
@@ -151,7 +151,7 @@ TEST_F(Paced, commands_of_redis_wait_if_they_copy_a_large_value) {
     time_.advance(Duration::seconds(2));
     std::string commands;
     redis::append_command(words, commands);
-    const kv::Run run{.commands = commands};
+    const kv::RedisBatch run{.commands = commands};
     const bool writes = redis::find_command(words.front())->may_change();
     for (int each = 0; each < 2; ++each) {
       const auto ignore = [](const auto&, const auto&) {};
@@ -191,7 +191,7 @@ TEST_F(Paced, scans_of_large_values_wait_for_each_other) {
   node_.answer();
   size_t bytes = 0;
   const auto scan = [&](std::string_view begin) {
-    keys_.scan({.range = {begin, {}}}, {}, [&](const Result<kv::Page>& page, const auto&) {
+    keys_.scan({.range = {begin, {}}}, {}, [&](const Result<kv::ScanPage>& page, const auto&) {
       bytes += page->items.back().value.size();
       ++done_;
     });

@@ -60,7 +60,7 @@ struct LimitCase {
 };
 
 // These functions return the error message, or an empty string on success.
-std::string ask_by_http(ServerRig& rig, const LimitCase& limit_case) {
+std::string ask_by_http(ServerHarness& rig, const LimitCase& limit_case) {
   const verb::HttpRoute route = verb::http_route_of(limit_case.service.name, limit_case.verb);
   std::string path = route.pattern;
   std::string query;
@@ -87,7 +87,7 @@ std::string ask_by_http(ServerRig& rig, const LimitCase& limit_case) {
   return response.status >= 400 ? response.body : "";
 }
 
-std::string ask_by_words(ServerRig& rig, const LimitCase& limit_case) {
+std::string ask_by_words(ServerHarness& rig, const LimitCase& limit_case) {
   std::vector<std::string> words = {std::string(limit_case.service.name.one) + "." +
                                     std::string(verb::word_of(limit_case.verb.verb))};
   for (const bool required : {true, false}) {
@@ -112,10 +112,10 @@ std::string ask_by_words(ServerRig& rig, const LimitCase& limit_case) {
 }
 
 // Returns true if the request was rejected because of this limit.
-bool expect_limit(LimitCase limit_case, std::string (*ask)(ServerRig&, const LimitCase&)) {
+bool expect_limit(LimitCase limit_case, std::string (*ask)(ServerHarness&, const LimitCase&)) {
   SCOPED_TRACE(std::string(limit_case.service.name.one) + " " +
                std::string(limit_case.verb.verb.name) + " " + std::string(limit_case.tested.name));
-  ServerRig rig;
+  ServerHarness rig;
   ++limit_case.size;
   const std::string beyond = ask(rig, limit_case);
   EXPECT_NE(beyond, "");
@@ -125,7 +125,7 @@ bool expect_limit(LimitCase limit_case, std::string (*ask)(ServerRig&, const Lim
 }
 
 TEST(limits, each_declared_field_is_accepted_at_its_limit_and_refused_beyond_it) {
-  ServerRig rig;
+  ServerHarness rig;
   size_t by_http = 0;
   size_t by_words = 0;
   for (const verb::ServiceInfo& service : server::all_services()) {
@@ -133,7 +133,7 @@ TEST(limits, each_declared_field_is_accepted_at_its_limit_and_refused_beyond_it)
       const std::vector<FieldInfo> fields = verb::fields_of(verb);
       const verb::HttpRoute route = verb::http_route_of(service.name, verb);
       // A handwritten Redis command may take other arguments than its verb declares.
-      const Table::Entry* const entry = rig.frontend.context().table.find(
+      const CommandTable::Entry* const entry = rig.frontend.context().table.find(
           std::string(service.name.one) + "." + std::string(verb::word_of(verb.verb)));
       const bool has_words = entry != nullptr && entry->row->verb != nullptr;
       for (const FieldInfo& field : fields) {
@@ -154,7 +154,7 @@ TEST(limits, each_declared_field_is_accepted_at_its_limit_and_refused_beyond_it)
 }
 
 TEST(limits, a_pipeline_has_a_limit_of_bytes_in_flight) {
-  ServerRig rig;
+  ServerHarness rig;
   rig.groups.holds = true;
   const std::string set = command_of({"SET", "k", std::string(100'000, 'v')});
   for (int count = 0; count < 100; ++count) {
@@ -173,8 +173,8 @@ TEST(limits, a_pipeline_has_a_limit_of_bytes_in_flight) {
 TEST(limits, no_command_or_route_crashes_the_node_with_a_long_argument_in_any_position) {
   for (const size_t size : {limits::kKeyBytesMax, limits::kKeyBytesMax + 2}) {
     const std::string word(size, 'a');
-    ServerRig rig;
-    for (const Table::Entry* const entry : rig.frontend.context().table.commands()) {
+    ServerHarness rig;
+    for (const CommandTable::Entry* const entry : rig.frontend.context().table.commands()) {
       for (size_t count = 1; count <= 5; ++count) {
         for (size_t place = 1; place <= count; ++place) {
           std::vector<std::string> words(count + 1, "1");

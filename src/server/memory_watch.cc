@@ -59,7 +59,7 @@ Result<meta::Command> limit_command(const meta::Answer& found, uint64_t bytes) {
 
 }  // namespace
 
-void MemoryWatch::poll(Instant now) {
+void MemoryMonitor::poll(Instant now) {
   if (now < next_check_at_) {
     return;
   }
@@ -79,7 +79,7 @@ void MemoryWatch::poll(Instant now) {
   }
 }
 
-void MemoryWatch::check(const std::vector<GroupId>& groups) {
+void MemoryMonitor::check(const std::vector<GroupId>& groups) {
   update_limit();
   usage_ = measure(groups);
   used_peak_ = std::max(used_peak_, usage_.used);
@@ -89,7 +89,7 @@ void MemoryWatch::check(const std::vector<GroupId>& groups) {
 
 // ---- the limit ----------------------------------------------------------------------------------
 
-void MemoryWatch::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const Status&)> done) {
+void MemoryMonitor::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const Status&)> done) {
   if (bytes > limits_.highest) {
     return done(Status(Code::kInvalidArgument,
                        "the machine or control group of this node has room for at most " +
@@ -97,7 +97,7 @@ void MemoryWatch::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const St
   }
   const ObjectLifetime::Observer alive = lifetime_.observe();
   auto on_stored = [this, alive, bytes, done = std::move(done)](
-                       const meta::Answer& stored, const state::Origin& origin) mutable {
+                       const meta::Answer& stored, const state::AnswerOrigin& origin) mutable {
     if (stored.ok() && alive) {
       cluster_limit_ = bytes;
       cluster_limit_index_ = origin.index;
@@ -106,8 +106,8 @@ void MemoryWatch::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const St
     done(stored.status());
   };
   meta_.query(meta::GetObject{state::ServiceId::kNode, kLimitObject}, {},
-              [this, alive, bytes, on_stored = std::move(on_stored)](const meta::Answer& found,
-                                                                     const state::Origin&) mutable {
+              [this, alive, bytes, on_stored = std::move(on_stored)](
+                  const meta::Answer& found, const state::AnswerOrigin&) mutable {
                 const Result<meta::Command> command = limit_command(found, bytes);
                 if (!command.ok()) {
                   on_stored(command.status(), {});
@@ -117,11 +117,11 @@ void MemoryWatch::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const St
               });
 }
 
-void MemoryWatch::update_limit() {
+void MemoryMonitor::update_limit() {
   const state::LocalRead here = parts_.node.peek(meta::kMetaGroup, state::ServiceId::kMeta);
   const auto* const catalogue = state::typed<meta::State>(here.machine);
   if (catalogue != nullptr && here.origin.index >= cluster_limit_index_) {
-    const std::optional<meta::Object> object =
+    const std::optional<meta::CatalogObject> object =
         catalogue->object(state::ServiceId::kNode, kLimitObject);
     if (!object.has_value() || !read_whole(object->options, cluster_limit_)) {
       cluster_limit_ = 0;
@@ -151,12 +151,12 @@ void MemoryWatch::update_limit() {
 // Returns true if a recent linearizable read has confirmed the memory limit, and starts another
 // read when needed. Eviction must not rely on the local replica of the meta group: after a restart
 // or a partition, that replica may still have an old, lower limit.
-bool MemoryWatch::confirm_limit() {
+bool MemoryMonitor::confirm_limit() {
   if (now_ + kConfirmationLifetime / 2 >= confirmed_until_ &&
       !std::exchange(is_confirming_, true)) {
     meta_.query(meta::GetObject{state::ServiceId::kNode, kLimitObject}, {},
                 lifetime_.guard([this, asked_at = now_](const meta::Answer& found,
-                                                        const state::Origin& origin) {
+                                                        const state::AnswerOrigin& origin) {
                   is_confirming_ = false;
                   const auto* const stored =
                       found.ok() ? std::get_if<meta::ObjectFound>(&*found) : nullptr;
@@ -180,7 +180,7 @@ bool MemoryWatch::confirm_limit() {
 // The limit applies to the memory that the state uses, and not to the resident size of the process.
 // A limit on the resident size might be unreachable even by deleting keys, because the allocator
 // does not return all freed memory to the system.
-MemoryWatch::Usage MemoryWatch::measure(const std::vector<GroupId>& groups) const {
+MemoryMonitor::Usage MemoryMonitor::measure(const std::vector<GroupId>& groups) const {
   Usage usage;
   for (const GroupId id : groups) {
     const node::GroupState& replica = parts_.node.group(id)->state();
@@ -192,10 +192,10 @@ MemoryWatch::Usage MemoryWatch::measure(const std::vector<GroupId>& groups) cons
     // restore is refused when that service is short of memory.
     usage.of_service[static_cast<size_t>(state::ServiceId::kKv)] += machine.staged_bytes();
     for (const verb::ServiceInfo& service : all_services()) {
-      const state::Hosted* const hosted = machine.service(service.id);
+      const state::AnyMachine* const hosted = machine.service(service.id);
       uint64_t bytes = hosted == nullptr ? 0 : hosted->memory_bytes();
       if (const kv::State* const keys = state::typed<kv::State>(hosted)) {
-        const kv::State::Memory memory = keys->memory();
+        const kv::State::MemoryStats memory = keys->memory();
         usage.used -= bytes - memory.used_bytes;
         if (!replica.is_halted()) {
           usage.evictable += memory.evictable_bytes;
@@ -213,7 +213,7 @@ MemoryWatch::Usage MemoryWatch::measure(const std::vector<GroupId>& groups) cons
 // Asks the groups to evict keys, each in proportion to its evictable bytes. That includes groups in
 // which this node is a follower, because this node may have less memory than their leaders. A node
 // that is still replaying its log requests no eviction, because its state is out of date.
-void MemoryWatch::evict(const std::vector<GroupId>& groups) {
+void MemoryMonitor::evict(const std::vector<GroupId>& groups) {
   const bool is_replaying = parts_.node.peers().report_of(parts_.node.id()).is_behind &&
                             parts_.node.replicas().halted().empty();
   if (usage_.used <= bytes_max_ || usage_.evictable == 0 || is_replaying) {
@@ -232,7 +232,7 @@ void MemoryWatch::evict(const std::vector<GroupId>& groups) {
     if (evictable == 0 || !shrinking_.insert(id).second) {
       continue;
     }
-    const kv::Shrink shrink =
+    const kv::SetEvictionTarget shrink =
         keys->shrink_by(1 + static_cast<uint64_t>(part * static_cast<double>(evictable)));
     // Errors are ignored, because the next poll requests eviction again.
     parts_.kv.send_control(
@@ -244,7 +244,7 @@ void MemoryWatch::evict(const std::vector<GroupId>& groups) {
 // Returns the services whose writes must be refused for lack of memory on this node. Evictable keys
 // do not count toward the limit here. As long as eviction can free enough memory, writes are only
 // delayed, not rejected.
-node::NodeReport::Memory MemoryWatch::own_shortage() const {
+node::NodeReport::MemoryPressure MemoryMonitor::own_shortage() const {
   const uint64_t kept = usage_.used - (cannot_confirm_ ? 0 : usage_.evictable);
   const uint64_t reserve = std::max(bytes_max_ / kDrainReserveParts, kDrainReserveBytesMin);
   node::Node::ServiceSet services;
@@ -256,13 +256,13 @@ node::NodeReport::Memory MemoryWatch::own_shortage() const {
 
 // Refuses the writes that need more memory if this node or any live peer is over its limit. Peers
 // count because a write through this node is also stored on their replicas.
-void MemoryWatch::refuse_growth() {
-  node::NodeReport::Memory shortage = own_shortage();
+void MemoryMonitor::refuse_growth() {
+  node::NodeReport::MemoryPressure shortage = own_shortage();
   parts_.node.report_memory(shortage);
   const node::Peers& peers = parts_.node.peers();
   NodeId full = parts_.node.id();
   for (const NodeId peer : peers.all()) {
-    const node::NodeReport::Memory other = peers.report_of(peer).memory;
+    const node::NodeReport::MemoryPressure other = peers.report_of(peer).memory;
     if (other.short_services != 0 && peers.is_alive(peer) && now_ >= peers_are_stale_until_) {
       if (shortage.short_services == 0) {
         full = peer;
@@ -295,7 +295,7 @@ void MemoryWatch::refuse_growth() {
 // Returns free heap memory to the system in two cases: when the state has shrunk, and when the node
 // becomes idle after a burst of writes. Such a burst and its snapshots leave free buffers all over
 // the heap, even if the state has not shrunk.
-void MemoryWatch::return_freed() {
+void MemoryMonitor::return_freed() {
   peak_ = std::max(peak_, usage_.allocated);
   const node::Storage& storage = parts_.node.storage();
   const uint64_t logged = storage.wal().stats().bytes;
@@ -317,7 +317,7 @@ void MemoryWatch::return_freed() {
   }
 }
 
-void MemoryWatch::publish_metrics() const {
+void MemoryMonitor::publish_metrics() const {
   Metrics& metrics = parts_.metrics;
   set_gauge(metrics, "quorate_state_bytes", "Memory used by the state of this node's replicas.",
             usage_.used);

@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// MemoryWatch: keeps the state of a node within its limit, and returns freed memory to the system.
+// MemoryMonitor: keeps the state of a node within its limit, and returns freed memory to the
+// system.
 //
-// While the state exceeds the limit, the node asks its groups to evict keys (kv::Shrink). If there
-// are not enough keys with an eviction policy, all nodes reject commands that need more memory. A
-// service that uses little memory is exempt, so that a large queue backlog does not block locks or
-// a small key-value store.
+// While the state exceeds the limit, the node asks its groups to evict keys
+// (kv::SetEvictionTarget). If there are not enough keys with an eviction policy, all nodes reject
+// commands that need more memory. A service that uses little memory is exempt, so that a large
+// queue backlog does not block locks or a small key-value store.
 //
 // The limit comes from the node's configuration, unless CONFIG SET has stored one in the catalogue
 // (the replicated state of the meta group).
@@ -27,13 +28,13 @@
 
 namespace quorate::server {
 
-class MemoryWatch {
+class MemoryMonitor {
  public:
   // A service that uses at most 1/kReservedParts of the limit may grow even while the limit is
   // exceeded.
   static constexpr uint64_t kReservedParts = 16;
 
-  struct Parts {
+  struct Dependencies {
     node::Node& node;
     kv::Api& kv;
     Metrics& metrics;
@@ -46,7 +47,7 @@ class MemoryWatch {
   // The objects in `parts` must outlive this one. If `returns_memory` is true, freed heap memory is
   // returned to the system. It is false for an embedded node, whose heap belongs to the host
   // program.
-  MemoryWatch(const Parts& parts, const Limits& limits, bool returns_memory)
+  MemoryMonitor(const Dependencies& parts, const Limits& limits, bool returns_memory)
       : parts_(parts), meta_(parts.node), limits_(limits), returns_memory_(returns_memory) {}
 
   // Measures the memory that the node's state machines use, and starts or stops refusing writes
@@ -78,12 +79,12 @@ class MemoryWatch {
   [[nodiscard]] bool confirm_limit();
   [[nodiscard]] Usage measure(const std::vector<GroupId>& groups) const;
   void evict(const std::vector<GroupId>& groups);
-  [[nodiscard]] node::NodeReport::Memory own_shortage() const;
+  [[nodiscard]] node::NodeReport::MemoryPressure own_shortage() const;
   void refuse_growth();
   void return_freed();
   void publish_metrics() const;
 
-  const Parts parts_;
+  const Dependencies parts_;
   meta::Api meta_;
   const Limits limits_;
   const bool returns_memory_;
@@ -99,7 +100,7 @@ class MemoryWatch {
   uint64_t bytes_max_ = 0;
   Usage usage_;
   node::Node::ServiceSet refused_;
-  // The groups with an eviction command (kv::Shrink) in flight.
+  // The groups with an eviction command (kv::SetEvictionTarget) in flight.
   std::set<GroupId> shrinking_;
   uint64_t evicted_keys_logged_ = 0;
   uint64_t used_peak_ = 0;
@@ -110,7 +111,7 @@ class MemoryWatch {
   uint64_t logged_bytes_ = 0;
   uint64_t logged_at_sweep_ = 0;
   Instant busy_at_;  // when the node last wrote to its log or to a snapshot
-  std::optional<os::HeapSweep> sweep_;
+  std::optional<os::HeapTrimmer> sweep_;
   Instant next_check_at_;
   ObjectLifetime lifetime_;
 };

@@ -37,13 +37,13 @@ std::string answer_usage(const node::Node& node, std::string_view question) {
 
 void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::KeyspaceId region,
                    service::cache::Caches::Usages done) {
-  struct Gathered {
+  struct GatheredUsage {
     std::vector<Usage> usages;
     size_t left;
     service::cache::Caches::Usages done;
   };
-  const auto all = std::make_shared<Gathered>(
-      Gathered{{usage_here(node, region)}, peers.size() + 1, std::move(done)});
+  const auto all = std::make_shared<GatheredUsage>(
+      GatheredUsage{{usage_here(node, region)}, peers.size() + 1, std::move(done)});
   const auto finish_one = [all] {
     if (--all->left == 0) {
       std::sort(all->usages.begin(), all->usages.end(),
@@ -68,7 +68,7 @@ void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::Keysp
   finish_one();
 }
 
-void collect_cache(const coherence::Front& front, Metrics& metrics) {
+void collect_cache(const coherence::CacheFront& front, Metrics& metrics) {
   const coherence::NodeStats stats = front.stats();
   coherence::RegionStats sum;
   for (const auto& [number, region] : stats.regions) {
@@ -113,7 +113,8 @@ void collect_cache(const coherence::Front& front, Metrics& metrics) {
 }
 
 NodeCaches::NodeCaches(service::cache::Caches& caches, node::Node& node,
-                       const RedisLink::World& world, std::function<std::vector<NodeId>()> peers)
+                       const RedisLink::Environment& world,
+                       std::function<std::vector<NodeId>()> peers)
     : caches_(caches), redis_(world), key_groups_(node, caches.keys()) {
   caches_.set_front(node.cache());
   caches_.set_backing(service::cache::BackingKind::kRedis, redis_);

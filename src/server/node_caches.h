@@ -35,12 +35,12 @@ void gather_usages(node::Node& node, const std::vector<NodeId>& peers, kv::Keysp
 
 // Exports the statistics of this node's cache as metrics.
 
-void collect_cache(const coherence::Front& front, Metrics& metrics);
+void collect_cache(const coherence::CacheFront& front, Metrics& metrics);
 
 class NodeCaches {
  public:
   // `peers` returns the other nodes that are alive. The references must outlive this object.
-  NodeCaches(service::cache::Caches& caches, node::Node& node, const RedisLink::World& world,
+  NodeCaches(service::cache::Caches& caches, node::Node& node, const RedisLink::Environment& world,
              std::function<std::vector<NodeId>()> peers);
 
   // Starts to save the write-back values that only this node has. A stopping node calls this,

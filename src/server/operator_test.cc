@@ -49,11 +49,11 @@ TEST(safe_to_stop, a_node_may_stop_if_a_majority_is_ready_without_it) {
 
 TEST(operator_log, logs_each_change_once_and_repeated_failures_periodically) {
   const Stamp wall;
-  const listener::StampClock clock(wall);
+  const listener::FakeClock clock(wall);
   std::string lines;
   const Log log(clock, LogLevel::kInfo,
                 [&lines](std::string_view line) { lines += line.substr(line.find(' ') + 1); });
-  Chronicle chronicle(log);
+  ClusterEventLogger chronicle(log);
   ClusterStatus status = status_with({true, true, true});
   chronicle.observe(status);
   EXPECT_EQ(lines, "");
@@ -66,7 +66,7 @@ TEST(operator_log, logs_each_change_once_and_repeated_failures_periodically) {
             "warn  peer node=1 raft=\"\" what=\"it does not respond\"\n"
             "info  leader node=2 before=1 groups=0\n");
 
-  node::Retries retries;
+  node::BackgroundFailures retries;
   for (const int64_t second : {0, 1, 2, 10, 30}) {
     if (second < 10) {
       retries.note("snapshot", Status(Code::kUnavailable, "full"));
@@ -82,7 +82,7 @@ TEST(operator_log, logs_each_change_once_and_repeated_failures_periodically) {
 TEST(removal_message, only_the_first_process_of_a_host_is_advised_to_keep_its_directory) {
   const auto line_for = [](uint32_t processes, uint32_t node) {
     const Stamp wall;
-    const listener::StampClock clock(wall);
+    const listener::FakeClock clock(wall);
     std::string text;
     const Log log(clock, LogLevel::kInfo, [&text](std::string_view line) { text += line; });
     Config config;

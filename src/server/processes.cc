@@ -221,7 +221,7 @@ bool is_additional_process(const Config& process) {
   return process.processes > 1 && process.node >= limits::kProcessNumberStep;
 }
 
-std::vector<NodeId> siblings_of(const Config& process, const meta::Map* map) {
+std::vector<NodeId> siblings_of(const Config& process, const meta::ClusterMap* map) {
   std::vector<NodeId> siblings;
   for (uint32_t at = 0; process.processes > 1 && at < process.processes; ++at) {
     const uint32_t first_id =

@@ -38,7 +38,7 @@ void renumber_process(Config& process, uint32_t node);
 // True for every process of a machine but the first.
 [[nodiscard]] bool is_additional_process(const Config& process);
 // Returns the node ids of the other processes of the same machine. `map` may be null.
-[[nodiscard]] std::vector<NodeId> siblings_of(const Config& process, const meta::Map* map);
+[[nodiscard]] std::vector<NodeId> siblings_of(const Config& process, const meta::ClusterMap* map);
 
 // Logs that the node was removed from its cluster. If the machine has several processes, this
 // function also leaves a marker file in the data directory, so that the supervisor does not restart

@@ -14,9 +14,9 @@ TEST(resp, behaviour_matches_the_transcripts) {
 }
 
 TEST(resp, no_command_of_tasks_or_streams_is_accepted_inline) {
-  ServerRig rig;
+  ServerHarness rig;
   size_t refused = 0;
-  for (const Table::Entry* const entry : rig.context().table.commands()) {
+  for (const CommandTable::Entry* const entry : rig.context().table.commands()) {
     if (entry->name.starts_with("task.") || entry->name.starts_with("stream.")) {
       std::string line = entry->name;
       for (int word = 1; word < std::abs(entry->row->arity); ++word) {
@@ -33,10 +33,10 @@ TEST(resp, no_command_of_tasks_or_streams_is_accepted_inline) {
 
 // The commands come from the table, so new ones are covered too. A failed ASSERT aborts the test.
 TEST(resp, no_command_crashes_the_node_with_an_argument_longer_than_any_name) {
-  ServerRig rig;
+  ServerHarness rig;
   const std::string too_long(limits::kKeyBytesMax + 2, 'n');
   size_t attempted = 0;
-  for (const Table::Entry* const entry : rig.frontend.context().table.commands()) {
+  for (const CommandTable::Entry* const entry : rig.frontend.context().table.commands()) {
     const auto least = static_cast<size_t>(std::abs(entry->row->arity));
     for (size_t words = std::max<size_t>(least, 2); words < least + 3; ++words) {
       for (size_t at = 1; at < words; ++at) {
@@ -55,7 +55,7 @@ TEST(resp, no_command_crashes_the_node_with_an_argument_longer_than_any_name) {
 
 // The client reads nothing, so the connection stays open.
 TEST(resp, a_wait_that_is_cancelled_during_the_cache_region_lookup_gets_one_reply) {
-  ServerRig rig;
+  ServerHarness rig;
   rig.ask("SET k " + std::string(10'000, 'v'));
   TestPeer& peer = rig.peer("a");
   peer.set_reading(false);

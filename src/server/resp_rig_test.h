@@ -38,7 +38,7 @@ struct AllServices {
     server::add_all(registry, nullptr);
     return registry;
   }
-  static Table::Families families() { return server::all_commands(); }
+  static CommandTable::Families families() { return server::all_commands(); }
   void poll(Instant now) {
     locks.poll({});
     queues.waiters().poll(now);
@@ -51,7 +51,7 @@ struct AllServices {
   const std::array<verb::AnyApi, 5> apis;
 };
 
-struct ServerRig : RigOf<AllServices> {
+struct ServerHarness : HarnessOf<AllServices> {
   http::Router& router() {
     if (routes.routes().empty()) {
       http::bind_kv({kv, keyspaces, clock, timer}, routes);

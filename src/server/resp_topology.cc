@@ -72,7 +72,7 @@ resp::ClusterView RespTopology::view() {
   resp::ClusterView view;
   view.self = node_.id();
   view.cluster_id = node_.identity().cluster_id;
-  const meta::Map* const map = placement_.map();
+  const meta::ClusterMap* const map = placement_.map();
   if (map != nullptr) {
     view.epoch = map->generation;
     for (const meta::Node& node : map->nodes) {
@@ -135,7 +135,7 @@ void RespTopology::ask_for_clients(NodeId node, UniqueFunction<void(std::string_
 
 void RespTopology::ask_others(std::string_view question, bool takes_first,
                               UniqueFunction<void(const std::vector<Response>&)> done) {
-  struct Join {
+  struct FanOut {
     size_t awaited;
     UniqueFunction<void(const std::vector<Response>&)> done;
     std::vector<Response> responses = {};
@@ -147,7 +147,7 @@ void RespTopology::ask_others(std::string_view question, bool takes_first,
   if (others.empty()) {
     return done({});
   }
-  const auto join = std::make_shared<Join>(Join{others.size(), std::move(done)});
+  const auto join = std::make_shared<FanOut>(FanOut{others.size(), std::move(done)});
   for (const resp::NodeView& other : others) {
     node_.requests().ask(other.id, question, Duration::seconds(5),
                          [join, takes_first, id = other.id](const Status&, std::string_view text) {

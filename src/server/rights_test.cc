@@ -43,7 +43,7 @@ struct NamedFields {
   }
 };
 
-// A stand-in for Needs that writes down the required rights.
+// A stand-in for PermissionCheck that writes down the required rights.
 struct WrittenNeeds {
   void verb(const auto& part) { state_needs(part, *this); }
   void name(int wanted, auto, std::string_view text) { name(wanted, text); }
@@ -66,7 +66,7 @@ struct WrittenNeeds {
 template <class... V>
 void add_rights(std::string_view service, const std::variant<V...>*, std::string& table) {
   const auto add = [&]<class One>(One verb) {
-    if constexpr (Declared<One>) {
+    if constexpr (DeclaredVerb<One>) {
       NamedFields fill;
       One::fields(verb, fill);
       WrittenNeeds needs;

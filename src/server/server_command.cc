@@ -178,13 +178,13 @@ int run(Config config, const std::vector<std::string>& doubts) {
     log.error("failed", {{"why", "cannot join: " + joined.to_string()}});
     return exit_code_of(joined);
   }
-  Result<std::unique_ptr<Assembly>> opened =
-      Assembly::open(config, log, {.ends_by_itself = true, .owns_process = true});
+  Result<std::unique_ptr<NodeRuntime>> opened =
+      NodeRuntime::open(config, log, {.ends_by_itself = true, .owns_process = true});
   if (!opened.ok()) {
     log.error("failed", {{"why", opened.status().message()}});
     return exit_code_of(opened.status());
   }
-  Assembly& assembly = **opened;
+  NodeRuntime& assembly = **opened;
   PidFile pid(config.pid_file);
   if (const Status written = pid.write(); !written.ok()) {
     log.error("failed", {{"why", "pid_file: " + written.message()}});
@@ -195,7 +195,8 @@ int run(Config config, const std::vector<std::string>& doubts) {
       assembly.reload_certificates();
       return;
     }
-    assembly.stop(signal == SIGUSR1 ? Assembly::Others::kStopToo : Assembly::Others::kGoOn);
+    assembly.stop(signal == SIGUSR1 ? NodeRuntime::StopScope::kStopToo
+                                    : NodeRuntime::StopScope::kGoOn);
   });
   intercept_fatal_signals();
   assembly.run();
@@ -220,8 +221,8 @@ int run_processes(const Config& machine, const std::vector<std::string>& doubts)
   return supervise(machine, log, [](Config config) { return run(std::move(config), {}); });
 }
 
-StartFiles files_of(const Config& config) {
-  StartFiles files{config.data, config.tls_authority, config.tls_certificate, config.tls_key};
+StartupFiles files_of(const Config& config) {
+  StartupFiles files{config.data, config.tls_authority, config.tls_certificate, config.tls_key};
   files.node = NodeId(config.node);
   if (config.access_control) {
     files.root_token = config.access_root_token_file;

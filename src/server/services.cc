@@ -13,9 +13,9 @@
 namespace quorate::server {
 namespace {
 
-// Sums: adds up a service's statistics over several Raft groups. It counts only the fields that are
+// Adds up a service's statistics over several Raft groups. It counts only the fields that are
 // declared as metrics.
-class Sums final : public verb::QuietSink {
+class StatsAccumulator final : public verb::NullFieldSink {
  public:
   void number(const verb::Field& field, uint64_t value) override {
     if (!field.rule.metric.empty()) {
@@ -89,7 +89,7 @@ void Services::collect(Metrics& metrics) {
   collect_long_work(node_.counters(), metrics);
   for (const verb::AnyApi& api : apis_) {
     const verb::ServiceInfo& service = info_of(api.service());
-    Sums sums;
+    StatsAccumulator sums;
     // Start with the metrics of an empty state machine, so that every metric is exported even if
     // this node leads no group.
     service.report(*service.make(nullptr), Stamp(), sums);

@@ -12,14 +12,14 @@ namespace quorate::server {
 
 void SkipVotes::poll() {
   std::erase_if(rounds_, [this](const auto& each) {
-    const Round& round = *each.second;
+    const VoteRound& round = *each.second;
     const bool is_complete = round.votes.size() == round.voters;
     if (is_complete && awaits(round.command)) {
       end_round(round);
     }
     return is_complete;
   });
-  for (const node::Skip& skip : node_.replicas().skips()) {
+  for (const node::SkippedCommand& skip : node_.replicas().skips()) {
     if (!skip.is_confirmed && awaits(skip.command) && !rounds_.contains(skip.command.group)) {
       begin_round(skip.command);
     }
@@ -39,7 +39,7 @@ void SkipVotes::begin_round(const node::CommandId& command) {
     others.insert(members->begin(), members->end());
   }
   others.erase(node_.id());
-  const auto round = std::make_shared<Round>(Round{command, others.size() + 1});
+  const auto round = std::make_shared<VoteRound>(VoteRound{command, others.size() + 1});
   round->votes[node_.id()] = vote_on(command);
   rounds_[command.group] = round;
   for (const NodeId other : others) {
@@ -50,7 +50,7 @@ void SkipVotes::begin_round(const node::CommandId& command) {
   }
 }
 
-void SkipVotes::end_round(const Round& round) {
+void SkipVotes::end_round(const VoteRound& round) {
   std::string obstacles;
   bool is_decided = false;
   for (const auto& [voter, vote] : round.votes) {
@@ -72,8 +72,8 @@ void SkipVotes::end_round(const Round& round) {
 }
 
 SkipVotes::Vote SkipVotes::vote_on(const node::CommandId& command) const {
-  const std::vector<node::Skip>& skips = node_.replicas().skips();
-  const auto skip = std::ranges::find(skips, command, &node::Skip::command);
+  const std::vector<node::SkippedCommand>& skips = node_.replicas().skips();
+  const auto skip = std::ranges::find(skips, command, &node::SkippedCommand::command);
   if (skip != skips.end() && skip->is_confirmed) {
     return {Vote::Kind::kHasSkipped};
   }
@@ -85,7 +85,8 @@ SkipVotes::Vote SkipVotes::vote_on(const node::CommandId& command) const {
     return {.why = status.message()};
   }
   if (skip == skips.end()) {
-    return {.why = "has not been restarted with the file " + node::Skip::file_of(command)};
+    return {.why =
+                "has not been restarted with the file " + node::SkippedCommand::file_of(command)};
   }
   return {Vote::Kind::kAgrees};
 }

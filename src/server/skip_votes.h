@@ -38,7 +38,7 @@ class SkipVotes {
     Kind kind = Kind::kRefuses;
     std::string why = {};  // continues a sentence whose subject is the voter
   };
-  struct Round {
+  struct VoteRound {
     node::CommandId command;
     size_t voters = 0;
     std::map<NodeId, Vote> votes = {};
@@ -48,11 +48,12 @@ class SkipVotes {
   [[nodiscard]] Vote vote_on(const node::CommandId& command) const;
   [[nodiscard]] bool awaits(const node::CommandId& command) const;
   void begin_round(const node::CommandId& command);
-  void end_round(const Round& round);
+  void end_round(const VoteRound& round);
 
   node::Node& node_;
   env::Disk& disk_;
-  std::map<GroupId, std::shared_ptr<Round>> rounds_;  // shared with the callbacks of the requests
+  std::map<GroupId, std::shared_ptr<VoteRound>>
+      rounds_;  // shared with the callbacks of the requests
 };
 
 }  // namespace quorate::server

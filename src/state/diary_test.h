@@ -21,7 +21,7 @@ namespace quorate::state {
 
 // Appends each command to a log and answers "<count>:<command>". "long" gets a long answer. "slow"
 // and each query take more than half of a service's steps in an entry.
-class Diary {
+class AppendLogMachine {
  public:
   using Command = std::string_view;
   using Query = std::string_view;
@@ -94,12 +94,12 @@ class Diary {
   uint64_t count_ = 0;
   mutable uint64_t slow_calls_ = 0;
 };
-static_assert(Machine<Diary>);
+static_assert(Machine<AppendLogMachine>);
 
 inline Registry diary_registry() {
   Registry registry;
-  registry.add(ServiceId::kKv, [] { return host<Diary>(); });
-  registry.add(ServiceId::kMeta, [] { return host<Diary>(); });  // only in group 0
+  registry.add(ServiceId::kKv, [] { return host<AppendLogMachine>(); });
+  registry.add(ServiceId::kMeta, [] { return host<AppendLogMachine>(); });  // only in group 0
   return registry;
 }
 
@@ -125,7 +125,7 @@ class Group final : public AnswerSink {
   }
   // Sends the command in a slot of a node's session.
   std::string in_slot(std::string_view text, uint32_t slot, SessionId session = kSession) {
-    return word(text, session, SlotUse{slot, 1}.sequence());
+    return word(text, session, SessionSlot{slot, 1}.sequence());
   }
   // Simulates a new leader whose clock is ahead by `leap`.
   void change_leader(Duration leap) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Due: a queue of deadlines, such as TTLs, that scales to millions of items.
+// DeadlineQueue: a queue of deadlines, such as TTLs, that scales to millions of items.
 //
 // It is an ordered index of (timestamp, item). A timing wheel would be cheaper per item, but it
 // moves whole slots at once, so a million keys with the same TTL would stall the loop. Its order
@@ -7,7 +7,8 @@
 // know. The order here depends only on the content, so the command "expire at most n items up to T"
 // has the same effect on every replica.
 //
-// A Due is not stored in snapshots. Its state machine rebuilds it from the table on restore.
+// A DeadlineQueue is not stored in snapshots. Its state machine rebuilds it from the table on
+// restore.
 #pragma once
 
 #include <cstdint>
@@ -20,11 +21,11 @@
 
 namespace quorate::state {
 
-class Due {
+class DeadlineQueue {
  public:
-  static constexpr size_t kItemBytesMax = Entries::kKeyBytesMax - sizeof(uint64_t);
+  static constexpr size_t kItemBytesMax = SlabEntries::kKeyBytesMax - sizeof(uint64_t);
 
-  Due() : order_(entries_) {}
+  DeadlineQueue() : order_(entries_) {}
 
   // REQUIRES: !contains(at, item) and at < Stamp::never().
   void add(Stamp at, std::string_view item);
@@ -80,7 +81,7 @@ class Due {
   static void set_key(Stamp at, std::string_view item, std::string& key);
   [[nodiscard]] static Stamp stamp_of(std::string_view key);
 
-  Entries entries_;
+  SlabEntries entries_;
   OrderedIndex order_;
   std::string key_;              // scratch buffer
   Stamp next_ = Stamp::never();  // the earliest deadline; cached, because the event loop polls it

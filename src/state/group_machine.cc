@@ -29,14 +29,14 @@ std::string too_new(uint8_t needed, uint8_t known) {
          std::to_string(known);
 }
 
-struct Part {
+struct SnapshotSection {
   uint8_t number;
   std::unique_ptr<SnapshotSource> source;
 };
 
 class GroupSource final : public SnapshotSource {
  public:
-  GroupSource(std::vector<Part> parts, uint8_t level, uint64_t digest)
+  GroupSource(std::vector<SnapshotSection> parts, uint8_t level, uint64_t digest)
       : parts_(std::move(parts)), level_(level), digest_(digest) {}
 
   bool next(size_t bytes_target, std::string& out) override {
@@ -64,7 +64,7 @@ class GroupSource final : public SnapshotSource {
  private:
   // Appends one frame with the next bytes of a service's snapshot. Returns true if that service has
   // no more bytes.
-  bool frame(Part& part, size_t bytes_target, std::string& out) {
+  bool frame(SnapshotSection& part, size_t bytes_target, std::string& out) {
     const size_t header = out.size();
     Writer writer(out);
     writer.u8(part.number);
@@ -83,7 +83,7 @@ class GroupSource final : public SnapshotSource {
     return !more;
   }
 
-  std::vector<Part> parts_;
+  std::vector<SnapshotSection> parts_;
   const uint8_t level_;
   const uint64_t digest_;
   size_t at_ = 0;
@@ -102,7 +102,7 @@ bool GroupMachine::serves(ServiceId service) const {
   return registry_.has(service) && (service == ServiceId::kMeta) == is_meta_group_;
 }
 
-Hosted* GroupMachine::own(ServiceId service) {
+AnyMachine* GroupMachine::own(ServiceId service) {
   const auto number = static_cast<size_t>(service);
   if (number < kServicesMax && machines_[number] == nullptr && serves(service)) {
     machines_[number] = registry_.make(service);
@@ -116,19 +116,20 @@ Hosted* GroupMachine::own(ServiceId service) {
 
 // Parses the payload ahead of the current command and prefetches the memory of the next commands,
 // so that their cache misses overlap.
-class GroupMachine::Ahead {
+class GroupMachine::Prefetcher {
  public:
-  Ahead(const GroupMachine& group, std::string_view payload) : group_(group), reader_(payload) {}
+  Prefetcher(const GroupMachine& group, std::string_view payload)
+      : group_(group), reader_(payload) {}
 
   // Must be called just before the command at position `ordinal` in the entry is applied.
   void pass(size_t ordinal) {
     BatchCommand command;
     while (begun_ < ordinal + kFar && reader_.next(command)) {
-      const Hosted* const machine = group_.service(command.service);
+      const AnyMachine* const machine = group_.service(command.service);
       hints_[begun_++ % kFar] = {machine, machine == nullptr ? 0 : machine->prefetch(command.body)};
     }
     for (; done_ < begun_ && done_ < ordinal + kNear; ++done_) {
-      const Hint& hint = hints_[done_ % kFar];
+      const PrefetchHint& hint = hints_[done_ % kFar];
       if (hint.machine != nullptr && hint.number != 0) {
         hint.machine->prefetch_more(hint.number);
       }
@@ -138,13 +139,13 @@ class GroupMachine::Ahead {
  private:
   static constexpr size_t kNear = 4;
   static constexpr size_t kFar = 8;
-  struct Hint {
-    const Hosted* machine;
+  struct PrefetchHint {
+    const AnyMachine* machine;
     uint64_t number;
   };
   const GroupMachine& group_;
   BatchReader reader_;
-  std::array<Hint, kFar> hints_;  // for the commands [done_, begun_)
+  std::array<PrefetchHint, kFar> hints_;  // for the commands [done_, begun_)
   size_t begun_ = 0;
   size_t done_ = 0;
 };
@@ -154,7 +155,7 @@ uint64_t GroupMachine::prefetch(int step, std::string_view payload, uint64_t hin
     fetch_whole(*this);
     return 0;
   }
-  const Hosted* const machine = service(last_);
+  const AnyMachine* const machine = service(last_);
   if (machine == nullptr) {
     return 0;
   }
@@ -183,7 +184,7 @@ Status GroupMachine::apply(std::string_view payload, const ApplyContext& context
 }
 
 Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& stamped,
-                                AnswerSink* sink, Pace* pace, uint32_t& done) {
+                                AnswerSink* sink, ApplyBudget* pace, uint32_t& done) {
   ApplyContext context = sessions_.attended(stamped);
   BatchReader reader(payload);
   if (reader.level() > registry_.level() && !MUTANT(unknown_commands_are_refused)) {
@@ -191,7 +192,7 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
   }
   context.level = level_ = std::max(level_, reader.level());
   BatchCommand command;
-  Ahead ahead(*this, payload);
+  Prefetcher ahead(*this, payload);
   const size_t first = std::exchange(done, 0);
   for (size_t ordinal = 0; reader.next(command); ++ordinal) {
     if (ordinal < first) {
@@ -237,10 +238,10 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
 }
 
 Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& context, bool is_heard,
-                               Pace* pace) {
+                               ApplyBudget* pace) {
   // Strip the routing prefix before deduplication. The prefix holds the version of the routing
   // settings, which may change between attempts, and a retry must still match its first attempt.
-  const Routing routing = take_routing(command.body);
+  const RoutingHeader routing = take_routing(command.body);
   if (command.session == kOwnSession) {
     // A caller passes kOwnSession to ask for the proposing node's session id. The node fills that
     // in only for commands that it may retry. It has not done so here, so there is no session.
@@ -251,8 +252,8 @@ Status GroupMachine::apply_one(BatchCommand& command, const ApplyContext& contex
     answer_.clear();
   }
   if (gated && !is_paused_) {
-    Sessions::Verdict verdict = sessions_.admit(command, context, answer_);
-    if (verdict.gate != Sessions::Gate::kRun) {
+    Sessions::DedupVerdict verdict = sessions_.admit(command, context, answer_);
+    if (verdict.gate != Sessions::DedupAction::kRun) {
       return std::move(verdict.refusal);
     }
   }
@@ -288,9 +289,9 @@ bool GroupMachine::is_entry_full(ServiceId service) const {
 }
 
 Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyContext& context,
-                                      bool is_heard, Pace* pace) {
+                                      bool is_heard, ApplyBudget* pace) {
   if (!is_paused_) {
-    Hosted* const machine = own(command.service);
+    AnyMachine* const machine = own(command.service);
     if (machine == nullptr) {
       is_known_ = registry_.has(command.service);
       return Status(Code::kInvalidArgument, "this group has no such service");
@@ -314,7 +315,7 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
   // Each time slice is measured separately, so that heartbeats and snapshots that read the machine
   // during a pause do not count. They differ between replicas.
   const uint64_t steps_before = running_.machine->steps();
-  if (pace == nullptr || running_.machine->effort_of(running_.body) == Effort::kShort) {
+  if (pace == nullptr || running_.machine->effort_of(running_.body) == ExecutionMode::kShort) {
     running_.run(nullptr);
   } else {
     is_paused_ = !pace->carry_out(running_);
@@ -337,15 +338,15 @@ Status GroupMachine::apply_in_service(const BatchCommand& command, const ApplyCo
                                       running_.machine->why_unknown(running_.body));
 }
 
-void GroupMachine::Running::run(Yielder* yielder) {
+void GroupMachine::RunningCommand::run(Yielder* yielder) {
   context.yielder = yielder;
   is_known = machine->apply(body, context, answer);
 }
 
-Effort GroupMachine::effort_of(ServiceId service, std::string_view command) const {
-  const Hosted* const machine = this->service(service);
+ExecutionMode GroupMachine::effort_of(ServiceId service, std::string_view command) const {
+  const AnyMachine* const machine = this->service(service);
   if (machine == nullptr) {
-    return Effort::kShort;
+    return ExecutionMode::kShort;
   }
   return machine->effort_of(without_stand_in(without_routing(command)));
 }
@@ -353,11 +354,11 @@ Effort GroupMachine::effort_of(ServiceId service, std::string_view command) cons
 void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
                              SpeculationResult& result) {
   const std::string_view whole = command.body;
-  const Routing routing = take_routing(command.body);
+  const RoutingHeader routing = take_routing(command.body);
   ApplyContext context = sessions_.foreseen(stamped);
   context.yielder = stamped.yielder;
   context.level = std::max(level_, command.level);
-  Hosted* const machine = own(command.service);
+  AnyMachine* const machine = own(command.service);
   ASSERT(machine != nullptr, "a speculative command needs a state machine for its service");
   const bool gated = !command.session.none() || !command.key.none();
   // The sender may have prefixed the command with the hash of the original request (see "stand-in"
@@ -371,7 +372,7 @@ void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
     }
     machine->speculate(body, context, result);
   }
-  if (machine->effort_of(body) != Effort::kSpeculative) {
+  if (machine->effort_of(body) != ExecutionMode::kSpeculative) {
     return;
   }
   // A speculative command, such as a script, is not logged itself: `result.command` is logged in
@@ -382,7 +383,7 @@ void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
     front += begin_stand_in(command);
   }
   result.command.insert(0, front);
-  const bool is_repeat = !command.session.none() && SlotUse::of(command.sequence).is_repeat;
+  const bool is_repeat = !command.session.none() && SessionSlot::of(command.sequence).is_repeat;
   result.changes = result.changes || !runs || !command.key.none() || is_repeat;
 }
 
@@ -397,7 +398,7 @@ void GroupMachine::end_speculation(Yielder* yielder) {
 
 Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
                            std::string& answer) const {
-  const Hosted* const machine = this->service(service);
+  const AnyMachine* const machine = this->service(service);
   if (machine == nullptr) {
     return Status(Code::kInvalidArgument, "this group has no such service");
   }
@@ -409,15 +410,15 @@ Status GroupMachine::query(ServiceId service, std::string_view query, Stamp now,
   return Status::success();
 }
 
-bool GroupMachine::is_current(const Routing& routing) const {
+bool GroupMachine::is_current(const RoutingHeader& routing) const {
   if (routing.none()) {
     return true;
   }
-  const Hosted* const owner = service(routing.owner);
+  const AnyMachine* const owner = service(routing.owner);
   return routing.epoch == (owner == nullptr ? 0 : owner->epoch_of(routing.subject));
 }
 
-const Hosted* GroupMachine::service(ServiceId service) const {
+const AnyMachine* GroupMachine::service(ServiceId service) const {
   const auto number = static_cast<size_t>(service);
   if (number < kServicesMax && machines_[number] != nullptr) {
     return machines_[number].get();
@@ -438,7 +439,8 @@ Stamp GroupMachine::next_due() const {
   return next;
 }
 
-Duration GroupMachine::add_due_commands(Stamp now, const Heard& heard, BatchWriter& batch) const {
+Duration GroupMachine::add_due_commands(Stamp now, const HeartbeatView& heard,
+                                        BatchWriter& batch) const {
   Duration pause = Duration::seconds(3'600);
   if (sessions_.next_due() <= now) {
     const std::string body = sessions_.due_command(now);
@@ -453,7 +455,7 @@ Duration GroupMachine::add_due_commands(Stamp now, const Heard& heard, BatchWrit
     pause = std::min(pause, staged_->ends - now);
   }
   for (size_t number = 1; number < kServicesMax; ++number) {
-    const Hosted* const machine = machines_[number].get();
+    const AnyMachine* const machine = machines_[number].get();
     if (machine == nullptr || machine->next_due() == Stamp::never()) {
       continue;
     }
@@ -461,7 +463,7 @@ Duration GroupMachine::add_due_commands(Stamp now, const Heard& heard, BatchWrit
       pause = std::min(pause, machine->next_due() - now);
       continue;
     }
-    const DueStep step = machine->due_step(now, heard);
+    const ExpiryStep step = machine->due_step(now, heard);
     if (step.command.empty()) {
       pause = std::min(pause, step.pause);
     } else {
@@ -473,24 +475,24 @@ Duration GroupMachine::add_due_commands(Stamp now, const Heard& heard, BatchWrit
 }
 
 void GroupMachine::add_due_commands(Stamp now, BatchWriter& batch) const {
-  class Nobody final : public Heard {
+  class NoHeartbeats final : public HeartbeatView {
    public:
     [[nodiscard]] Duration silence_of(ServiceId, std::string_view) const override {
       return Duration::nanos(INT64_MAX);
     }
   };
-  (void)add_due_commands(now, Nobody(), batch);
+  (void)add_due_commands(now, NoHeartbeats(), batch);
 }
 
 void GroupMachine::subjects(ServiceId service, std::string_view query,
                             std::vector<std::string>& out) const {
-  if (const Hosted* const machine = this->service(service)) {
+  if (const AnyMachine* const machine = this->service(service)) {
     machine->subjects(query, out);
   }
 }
 
 bool GroupMachine::has_subject(ServiceId service, std::string_view subject) const {
-  const Hosted* const machine = this->service(service);
+  const AnyMachine* const machine = this->service(service);
   return machine != nullptr && machine->has_subject(subject);
 }
 
@@ -506,7 +508,7 @@ uint64_t GroupMachine::wake_count() const {
 
 std::unique_ptr<SnapshotSource> GroupMachine::freeze() {
   replaced_.clear();
-  std::vector<Part> parts;
+  std::vector<SnapshotSection> parts;
   if (!MUTANT(forgotten_dedup_in_snapshot)) {
     parts.push_back({kSessionsPart, sessions_.freeze()});
   }
@@ -604,7 +606,7 @@ Status GroupMachine::restore_header(std::string_view& piece) {
   if (tag == kSessionsPart) {
     return Status::success();
   }
-  Hosted* const machine = own(static_cast<ServiceId>(tag));
+  AnyMachine* const machine = own(static_cast<ServiceId>(tag));
   if (machine == nullptr) {
     return restore_fail("the snapshot has a part for a service that this group does not have");
   }
@@ -663,7 +665,8 @@ Status GroupMachine::apply_restore(const RestoreStep& step, Stamp at) {
   if (step.kind == Kind::kBegin && (!is_staging() || staged_->id != step.id)) {
     auto machine = std::make_unique<GroupMachine>(registry_, GroupId(is_meta_group_ ? 0 : 1));
     machine->restore_begin();
-    staged_ = std::make_unique<Staged>(Staged{step.id, step.only_users, std::move(machine)});
+    staged_ = std::make_unique<StagedRestore>(
+        StagedRestore{step.id, step.only_users, std::move(machine)});
   }
   if (!is_staging() || staged_->id != step.id) {
     return Status(Code::kNotFound, "the restore has timed out, or another one has replaced it");
@@ -688,7 +691,7 @@ Status GroupMachine::apply_restore(const RestoreStep& step, Stamp at) {
 }
 
 Status GroupMachine::load_staged(const RestoreStep& step) {
-  Staged& staged = *staged_;
+  StagedRestore& staged = *staged_;
   const bool is_new = step.offset == staged.bytes && !staged.is_complete;
   if (!is_new) {
     const bool is_repeat =
@@ -717,7 +720,7 @@ void GroupMachine::commit_staged(Stamp at) {
   GroupMachine& restored = *staged_->machine;
   sessions_.note_restore(staged_->id, restored.sessions_, at);
   if (is_meta_group_) {
-    if (Hosted* const meta = own(ServiceId::kMeta)) {
+    if (AnyMachine* const meta = own(ServiceId::kMeta)) {
       meta->adopt(*restored.own(ServiceId::kMeta), staged_->only_users);
     }
     return;

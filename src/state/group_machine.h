@@ -50,21 +50,21 @@ class AnswerSink {
 
 // A long-running command. It calls `yielder` regularly, and may be suspended inside that call so
 // that the event loop can run. If `yielder` is null, it runs to the end without a pause.
-class LongWork {
+class LongCommand {
  public:
-  virtual ~LongWork() = default;
+  virtual ~LongCommand() = default;
   virtual void run(Yielder* yielder) = 0;
 };
 
 // Decides whether the next command of an entry may be applied now. An entry may have thousands of
 // commands, and each may copy megabytes, while other groups wait for the thread.
-class Pace {
+class ApplyBudget {
  public:
-  virtual ~Pace() = default;
+  virtual ~ApplyBudget() = default;
   virtual bool may_go_on() = 0;
   // Starts a long command, or resumes it after a pause. Returns true if the command has finished,
   // and false if it is paused.
-  virtual bool carry_out(LongWork& work) {
+  virtual bool carry_out(LongCommand& work) {
     work.run(nullptr);
     return true;
   }
@@ -90,19 +90,19 @@ class GroupMachine {
   // is reset to zero when the entry is complete. While `done` is not zero or is_paused() is true,
   // the next call must pass the same entry.
   [[nodiscard]] Status apply_some(std::string_view payload, const ApplyContext& context,
-                                  AnswerSink* sink, Pace* pace, uint32_t& done);
+                                  AnswerSink* sink, ApplyBudget* pace, uint32_t& done);
   // True while a long command is suspended halfway. During the pause, the entry's payload must stay
   // alive, and nothing may read the half-updated state. Aborting a paused command leaves the state
   // unusable until a snapshot replaces it (restore_begin()).
   [[nodiscard]] bool is_paused() const { return is_paused_; }
-  [[nodiscard]] Effort effort_of(ServiceId service, std::string_view command) const;
+  [[nodiscard]] ExecutionMode effort_of(ServiceId service, std::string_view command) const;
   // Executes a command on the leader before it is logged, to learn what it would do.
-  // end_speculation() undoes the effects (see Hosted::speculate()). `context` must describe the
+  // end_speculation() undoes the effects (see AnyMachine::speculate()). `context` must describe the
   // command's future log entry.
   //
-  // An Effort::kSpeculative command, such as a Lua script, is not logged itself. `result.command`
-  // receives its replacement, such as the script's writes. `result.changes` says whether the
-  // replacement must be logged. Deduplication may require that even if nothing changed.
+  // An ExecutionMode::kSpeculative command, such as a Lua script, is not logged itself.
+  // `result.command` receives its replacement, such as the script's writes. `result.changes` says
+  // whether the replacement must be logged. Deduplication may require that even if nothing changed.
   void speculate(BatchCommand command, const ApplyContext& context, SpeculationResult& result);
   void end_speculation(Yielder* yielder);
   // Must be called for the first entry of a new leader. That leader's clock may differ from its
@@ -119,12 +119,12 @@ class GroupMachine {
   // A node may route a request with a stale copy of the settings, so the request carries the
   // version (epoch) of that copy (routing.h). Returns true if the epoch matches the group's, or if
   // the request has none.
-  [[nodiscard]] bool is_current(const Routing& routing) const;
+  [[nodiscard]] bool is_current(const RoutingHeader& routing) const;
 
   // Returns the state machine of a service for direct reads. The pointer is valid until the next
   // command. If the service has not been used yet, the result is a shared empty machine. If the
   // group does not host the service, the result is null.
-  [[nodiscard]] const Hosted* service(ServiceId service) const;
+  [[nodiscard]] const AnyMachine* service(ServiceId service) const;
   [[nodiscard]] const Sessions& sessions() const { return sessions_; }
 
   // next_due() returns the earliest deadline in the state, such as a TTL or the end of a lease.
@@ -134,10 +134,10 @@ class GroupMachine {
   // a log entry, so the leader passes them in `heard`. If they leave nothing to expire, the result
   // says how long the next call can wait, unless the state changes.
   [[nodiscard]] Stamp next_due() const;
-  Duration add_due_commands(Stamp now, const Heard& heard, BatchWriter& batch) const;
+  Duration add_due_commands(Stamp now, const HeartbeatView& heard, BatchWriter& batch) const;
   // Like the overload above, but assumes that the leader has received no client heartbeats.
   void add_due_commands(Stamp now, BatchWriter& batch) const;
-  // These forward to the functions of the same name in Hosted (machine.h).
+  // These forward to the functions of the same name in AnyMachine (machine.h).
   void subjects(ServiceId service, std::string_view query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(ServiceId service, std::string_view subject) const;
   [[nodiscard]] uint64_t wake_count() const;
@@ -164,8 +164,8 @@ class GroupMachine {
   [[nodiscard]] uint8_t level() const { return level_; }
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const;
-  // compact() defragments the memory of the services (see Hosted::compact()). It does nothing while
-  // a command is paused or a speculative execution is in progress.
+  // compact() defragments the memory of the services (see AnyMachine::compact()). It does nothing
+  // while a command is paused or a speculative execution is in progress.
   [[nodiscard]] bool wants_compaction() const;
   void compact();
   // Returns the largest number of table lookups and cursor steps that any one command has needed on
@@ -182,7 +182,7 @@ class GroupMachine {
 
  private:
   // The parser's state while a snapshot is restored piece by piece.
-  struct Restore {
+  struct RestoreState {
     std::string pending;      // an incomplete header
     uint32_t frame_left = 0;  // bytes of the frame that are still to come
     // The service whose frame is being read.
@@ -194,10 +194,10 @@ class GroupMachine {
   };
 
   // The command that is being applied.
-  struct Running final : LongWork {
+  struct RunningCommand final : LongCommand {
     void run(Yielder* yielder) override;
 
-    Hosted* machine = nullptr;
+    AnyMachine* machine = nullptr;
     std::string_view body;
     ApplyContext context;
     std::string* answer = nullptr;
@@ -207,7 +207,7 @@ class GroupMachine {
 
   // A backup that is being restored. It arrives in log entries, and is loaded into a second
   // machine, so that the current state is replaced only at the end (restore.h).
-  struct Staged {
+  struct StagedRestore {
     uint64_t id = 0;
     bool only_users = false;
     std::unique_ptr<GroupMachine> machine;
@@ -216,24 +216,24 @@ class GroupMachine {
     Stamp ends = {};  // when the restore is cancelled, unless another step comes first
   };
 
-  class Ahead;
+  class Prefetcher;
   [[nodiscard]] bool serves(ServiceId service) const;
   // Creates the machine if it does not exist; returns null if the group has no such service.
-  [[nodiscard]] Hosted* own(ServiceId service);
+  [[nodiscard]] AnyMachine* own(ServiceId service);
   // Returns machines_ without its trailing null elements; elements in between may still be null.
   // This shortens loops that run in every iteration of the event loop.
-  [[nodiscard]] std::span<const std::unique_ptr<Hosted>> hosted() const {
+  [[nodiscard]] std::span<const std::unique_ptr<AnyMachine>> hosted() const {
     return {machines_.data(), machines_end_};
   }
   // Deduplicates and applies one command. Sets is_known_ to false if this release does not support
   // the command.
   [[nodiscard]] Status apply_one(BatchCommand& command, const ApplyContext& context, bool is_heard,
-                                 Pace* pace);
+                                 ApplyBudget* pace);
   [[nodiscard]] bool is_entry_full(ServiceId service) const;
   // Executes the command in its service's machine, or resumes it if it is paused. `is_heard` says
   // whether its answer is needed.
   [[nodiscard]] Status apply_in_service(const BatchCommand& command, const ApplyContext& context,
-                                        bool is_heard, Pace* pace);
+                                        bool is_heard, ApplyBudget* pace);
   [[nodiscard]] Status apply_restore(const RestoreStep& step, Stamp at);
   [[nodiscard]] Status load_staged(const RestoreStep& step);
   void commit_staged(Stamp at);
@@ -244,7 +244,7 @@ class GroupMachine {
   const Registry registry_;
   const bool is_meta_group_;
   Sessions sessions_;
-  std::array<std::unique_ptr<Hosted>, kServicesMax> machines_;
+  std::array<std::unique_ptr<AnyMachine>, kServicesMax> machines_;
   size_t machines_end_ = 0;            // one past the last machine that exists
   ServiceId last_ = ServiceId::kNode;  // service of the last command; a prefetch hint
   uint64_t work_max_ = 0;
@@ -253,17 +253,17 @@ class GroupMachine {
   std::array<uint64_t, kServicesMax> service_steps_ = {};
   Index last_entry_;
   uint64_t last_entry_steps_ = 0;
-  Running running_;
+  RunningCommand running_;
   uint32_t in_speculation_ = 0;  // a bit for each speculating service
   bool is_paused_ = false;
   bool is_known_ = true;
   uint8_t level_ = 0;   // the highest format level applied so far (machine.h)
   std::string answer_;  // answer of the current command; reused to avoid allocations
-  Restore restore_;
-  std::unique_ptr<Staged> staged_;
+  RestoreState restore_;
+  std::unique_ptr<StagedRestore> staged_;
   // The old machines that were replaced when a backup was restored. A snapshot that began earlier
   // may still read them, so they are kept until the next snapshot begins.
-  std::vector<std::unique_ptr<Hosted>> replaced_;
+  std::vector<std::unique_ptr<AnyMachine>> replaced_;
 };
 
 }  // namespace quorate::state

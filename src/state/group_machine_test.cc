@@ -38,7 +38,7 @@ TEST(batch, a_truncated_payload_is_detected) {
 TEST(group_machine, the_data_of_the_next_command_is_prefetched_in_stages) {
   Group group;
   (void)group.word("first");
-  const auto* const journal = typed<Diary>(group.machine.service(ServiceId::kKv));
+  const auto* const journal = typed<AppendLogMachine>(group.machine.service(ServiceId::kKv));
   ASSERT_NE(journal, nullptr);
   BatchWriter batch;
   batch.add({.service = ServiceId::kKv, .body = "next"});
@@ -75,7 +75,7 @@ TEST(group_machine, command_errors_are_stored_for_retries_like_any_response) {
 
 // A node applies an entry in parts if other groups have to be served in between.
 TEST(group_machine, an_entry_may_be_applied_in_parts) {
-  class OneByOne final : public Pace {
+  class OneByOne final : public ApplyBudget {
    public:
     bool may_go_on() override { return false; }
   };
@@ -99,9 +99,9 @@ TEST(group_machine, an_entry_may_be_applied_in_parts) {
 }
 
 // A group with four services. Each command pauses once, and a query runs during the pause.
-class EntryBudget : public ::testing::Test, private AnswerSink, private Pace {
+class EntryBudget : public ::testing::Test, private AnswerSink, private ApplyBudget {
  protected:
-  struct YieldingDiary : Diary {
+  struct YieldingDiary : AppendLogMachine {
     static constexpr bool kMayYield = true;
   };
   static Registry registry() {
@@ -142,7 +142,7 @@ class EntryBudget : public ::testing::Test, private AnswerSink, private Pace {
     }
   }
   bool may_go_on() override { return true; }
-  bool carry_out(LongWork& work) override {
+  bool carry_out(LongCommand& work) override {
     if (!machine_.is_paused()) {
       work.run(nullptr);
     }
@@ -176,10 +176,10 @@ TEST_F(EntryBudget, a_budget_refusal_is_not_stored_and_does_not_hide_a_stored_re
 
 TEST(group_machine, a_release_with_different_error_messages_reaches_the_same_state) {
   const auto digest_with = [](std::string_view words) {
-    const std::string_view before = std::exchange(Diary::words, words);
+    const std::string_view before = std::exchange(AppendLogMachine::words, words);
     Group group;
     group.keyed("bad", "order-1");
-    Diary::words = before;
+    AppendLogMachine::words = before;
     return group.machine.digest();
   };
   EXPECT_EQ(digest_with("that is no word"), digest_with("use another word"));
@@ -212,7 +212,7 @@ TEST(group_machine, a_command_sees_the_highest_format_level_in_the_log_so_far) {
   Group group;
   const auto level_after = [&group](uint8_t level) {
     group.apply({.service = ServiceId::kKv, .body = "word", .level = level});
-    return typed<Diary>(group.machine.service(ServiceId::kKv))->level;
+    return typed<AppendLogMachine>(group.machine.service(ServiceId::kKv))->level;
   };
   EXPECT_EQ(level_after(0), 0);
   EXPECT_EQ(level_after(1), 1);
@@ -229,8 +229,8 @@ TEST(group_machine, a_command_for_a_service_that_the_group_lacks_is_refused) {
 
 TEST(group_machine, the_typed_machine_is_reachable_through_its_type_erased_wrapper) {
   Group group;
-  EXPECT_NE(typed<Diary>(group.machine.service(ServiceId::kKv)), nullptr);
-  EXPECT_EQ(typed<Diary>(nullptr), nullptr);
+  EXPECT_NE(typed<AppendLogMachine>(group.machine.service(ServiceId::kKv)), nullptr);
+  EXPECT_EQ(typed<AppendLogMachine>(nullptr), nullptr);
 }
 
 TEST(group_machine, only_group_zero_has_the_meta_service_and_it_has_no_other_service) {

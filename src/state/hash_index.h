@@ -27,7 +27,7 @@ namespace quorate::state {
 class HashIndex {
  public:
   // `entries` must outlive the index.
-  explicit HashIndex(const Entries& entries) : entries_(entries) {}
+  explicit HashIndex(const SlabEntries& entries) : entries_(entries) {}
 
   [[nodiscard]] uint64_t hash(std::string_view key) const { return hash_(key); }
   [[nodiscard]] Ref find(uint64_t hash, std::string_view key) const;
@@ -106,7 +106,7 @@ class HashIndex {
   void shrink();
   uint32_t overflow_open();
 
-  const Entries& entries_;
+  const SlabEntries& entries_;
   const KeyedHash hash_;
   Buckets buckets_;
   Buckets overflow_;

@@ -12,7 +12,7 @@ constexpr uint64_t tagged(uint8_t tag) { return uint64_t{tag} << 56; }
 // An erased entry's reference stays in its slot, so no tag may match that slot.
 TEST(HashIndex, a_freed_slot_is_never_read) {
   for (int tag = 0; tag < 256; ++tag) {
-    Entries entries;
+    SlabEntries entries;
     HashIndex index(entries);
     const uint64_t hash = tagged(static_cast<uint8_t>(tag));
     const Ref stays = entries.make("stays", {"", ""});
@@ -27,7 +27,7 @@ TEST(HashIndex, a_freed_slot_is_never_read) {
 
 // A bucket's slots are compared eight at a time. A match must not spill into a neighbouring slot.
 TEST(HashIndex, only_slots_with_a_matching_tag_are_compared) {
-  Entries entries;
+  SlabEntries entries;
   HashIndex index(entries);
   std::vector<Ref> refs;
   for (int i = 0; i < 8; ++i) {

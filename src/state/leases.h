@@ -44,7 +44,7 @@ class Leases {
 
  private:
   using Key = std::pair<ServiceId, std::string>;
-  struct Order {
+  struct KeyOrder {
     using is_transparent = void;
     template <class Left, class Right>
     bool operator()(const Left& left, const Right& right) const {
@@ -57,7 +57,7 @@ class Leases {
   static constexpr size_t kForgetFrom = 1'024;
   static constexpr Duration kStoodStill = Duration::seconds(1);
 
-  std::map<Key, Instant, Order> heard_;
+  std::map<Key, Instant, KeyOrder> heard_;
   size_t forget_at_ = kForgetFrom;
   Instant since_;  // silence is counted from this time at the earliest
   Instant listened_at_;

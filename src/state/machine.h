@@ -10,7 +10,8 @@
 //   4. Equal state gives equal digest() and equal snapshot bytes on every replica.
 //
 // There are two interfaces. A service implements a class that satisfies the concept Machine
-// (registry.h). host<M>() wraps that class in the virtual interface Hosted, which the node uses.
+// (registry.h). host<M>() wraps that class in the virtual interface AnyMachine, which the node
+// uses.
 #pragma once
 
 #include <concepts>
@@ -72,10 +73,11 @@ inline constexpr uint8_t kFirstLevel = 1;
 // the limit.
 inline constexpr uint64_t kCommandWorkMax = 500'000;
 
-// The work budget of a log entry, in steps of about 100 ns (Hosted::steps()). A command is refused
-// as overloaded if the earlier commands of its entry have exceeded one of these limits. The first
-// is for the command's own service. The second is for all other services together, and is larger,
-// so that an overloaded service rarely affects the others. Both are part of the log's format.
+// The work budget of a log entry, in steps of about 100 ns (AnyMachine::steps()). A command is
+// refused as overloaded if the earlier commands of its entry have exceeded one of these limits. The
+// first is for the command's own service. The second is for all other services together, and is
+// larger, so that an overloaded service rarely affects the others. Both are part of the log's
+// format.
 inline constexpr uint64_t kEntryOwnStepsMax = 5'000'000;
 inline constexpr uint64_t kEntryOtherStepsMax = 20'000'000;
 
@@ -107,7 +109,7 @@ class YieldCounter {
       (void)yielder_->maybe_yield();
     }
   }
-  // The sum of all steps so far, for Hosted::steps().
+  // The sum of all steps so far, for AnyMachine::steps().
   [[nodiscard]] uint64_t total() const { return total_; }
 
  private:
@@ -119,7 +121,7 @@ class YieldCounter {
 };
 
 // Says how a command must be executed.
-enum class Effort : uint8_t {
+enum class ExecutionMode : uint8_t {
   kShort,  // runs without a pause, and stays within kCommandWorkMax
   kLong,   // may run for long, and lets the event loop run through ApplyContext::yielder
   // The command could give different results on different replicas, so only the leader executes it,
@@ -160,9 +162,9 @@ struct ApplyContext {
 
 // Gives a state machine access to the client heartbeats that renew its leases. Heartbeats are kept
 // only in the leader's memory, and are not written to the log.
-class Heard {
+class HeartbeatView {
  public:
-  virtual ~Heard() = default;
+  virtual ~HeartbeatView() = default;
   // Returns the time since the last heartbeat for the lease named `subject`. If this leader has
   // received none, returns the time since its election: a new leader cannot know which clients have
   // died, so it treats every lease as just renewed.
@@ -175,7 +177,7 @@ inline constexpr std::string_view kStopSpeculationQuery = "\xfe";
 
 // A state machine's response when one of its deadlines has passed: either an expiry command for the
 // leader to propose, or a time to wait.
-struct DueStep {
+struct ExpiryStep {
   std::string command = {};  // the command to propose; empty if there is none yet
   Duration pause = {};       // if there is none: how long to wait, unless the state changes
   uint8_t level = 0;         // the format level of the command
@@ -193,9 +195,9 @@ class SnapshotSource {
 };
 
 // The interface through which the node uses a service's machine.
-class Hosted {
+class AnyMachine {
  public:
-  virtual ~Hosted() = default;
+  virtual ~AnyMachine() = default;
   // Decodes and applies a command, and appends the encoded answer to `answer`. `answer` is null if
   // no client is waiting. Every replica rejects a command that exceeds the limits in the same way.
   // Returns false, without changing anything, if this release does not know the command. The
@@ -204,12 +206,14 @@ class Hosted {
                      std::string* answer) = 0;
   // If apply() has returned false for a command, this returns the reason, for the error message.
   [[nodiscard]] virtual std::string why_unknown(std::string_view) const { return {}; }
-  [[nodiscard]] virtual Effort effort_of(std::string_view) const { return Effort::kShort; }
+  [[nodiscard]] virtual ExecutionMode effort_of(std::string_view) const {
+    return ExecutionMode::kShort;
+  }
   // Speculative execution runs the commands of a batch before the batch is proposed, and then
   // undoes their changes. Between begin_speculation() and end_speculation(), nothing else may
   // change, freeze or read the machine. speculate() is called for each command of the service in
-  // order, and fills `result` for those of Effort::kSpeculative. The command in `result` is logged
-  // instead of the original. If this replacement is applied to another state or at another
+  // order, and fills `result` for those of ExecutionMode::kSpeculative. The command in `result` is
+  // logged instead of the original. If this replacement is applied to another state or at another
   // timestamp than the speculation saw, it fails with kUnavailable and has no effect.
   virtual void begin_speculation() {}
   virtual void speculate(std::string_view, const ApplyContext&, SpeculationResult&) {}
@@ -231,7 +235,7 @@ class Hosted {
   [[nodiscard]] virtual std::string due_command(Stamp now) const = 0;
   // ---- for machines with leases that heartbeats renew -------------------------------------------
   // Like due_command(), but does not expire leases that client heartbeats have renewed.
-  [[nodiscard]] virtual DueStep due_step(Stamp now, const Heard&) const {
+  [[nodiscard]] virtual ExpiryStep due_step(Stamp now, const HeartbeatView&) const {
     return {.command = due_command(now)};
   }
   // Takes a client's heartbeat query, and appends the names ("subjects") of the existing leases
@@ -267,7 +271,7 @@ class Hosted {
   // `only_users` is set, the catalogue of named objects such as keyspaces. Unlike other machines,
   // the meta machine cannot simply be replaced by the backup, because it also describes the running
   // cluster.
-  virtual void adopt(const Hosted& /*restored*/, bool /*only_users*/) {}
+  virtual void adopt(const AnyMachine& /*restored*/, bool /*only_users*/) {}
   [[nodiscard]] virtual uint64_t digest() const = 0;
   virtual void check_invariants() const = 0;
   [[nodiscard]] virtual size_t memory_bytes() const = 0;

@@ -24,21 +24,21 @@ class Machines final : private AnswerSink {
     }
   }
 
-  struct Said {
+  struct ApplyResult {
     Status status;
     std::string answer;
   };
-  Said apply(const Command& command, Stamp now) {
+  ApplyResult apply(const Command& command, Stamp now) {
     BatchWriter batch;
     batch.add({.service = command.service, .key = command.key, .body = command.body});
     return apply(command.group, batch, now);
   }
-  Said apply(GroupId group, BatchWriter& batch, Stamp now) {
+  ApplyResult apply(GroupId group, BatchWriter& batch, Stamp now) {
     const Status applied = of(group).apply(batch.build(), {now, ++index_}, this);
     return {applied.ok() ? said_.status : applied, said_.answer};
   }
-  [[nodiscard]] Said query(const Query& query, Stamp now) {
-    Said said;
+  [[nodiscard]] ApplyResult query(const Query& query, Stamp now) {
+    ApplyResult said;
     said.status = of(query.group).query(query.service, query.body, now, said.answer);
     return said;
   }
@@ -53,7 +53,7 @@ class Machines final : private AnswerSink {
 
   std::vector<std::unique_ptr<GroupMachine>> machines_;
   Index index_;
-  Said said_;
+  ApplyResult said_;
 };
 
 }  // namespace quorate::state

@@ -51,7 +51,7 @@ class OneGroup final : public Proposer, public AnswerSink {
                .key = command.key,
                .body = command.body});
     ASSERT_TRUE(machine_->apply(batch.build(), {now, ++index}, this).ok());
-    const Origin origin{command.group, index, {}, NodeId(1)};
+    const AnswerOrigin origin{command.group, index, {}, NodeId(1)};
     if (holds_answers) {
       held.push_back([status = status_, answer = answer_, origin,
                       done = std::move(done)]() mutable { done(status, answer, origin); });

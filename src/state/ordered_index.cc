@@ -59,7 +59,7 @@ uint32_t OrderedIndex::head_of(std::string_view key, size_t prefix) {
   return __builtin_bswap32(word);
 }
 
-bool OrderedIndex::is_open(const Fences& fences) {
+bool OrderedIndex::is_open(const FenceKeys& fences) {
   return fences.low == Slab::kNone || fences.high == Slab::kNone;
 }
 
@@ -71,14 +71,14 @@ size_t OrderedIndex::common_prefix_of(const Node& node) const {
   return common_prefix(entries_.key(node.refs[0]), entries_.key(node.refs[node.count - 1]));
 }
 
-size_t OrderedIndex::prefix_of(const Node& node, const Fences& fences) const {
+size_t OrderedIndex::prefix_of(const Node& node, const FenceKeys& fences) const {
   if (is_open(fences)) {
     return common_prefix_of(node);
   }
   return common_prefix(entries_.key(fences.low), entries_.key(fences.high));
 }
 
-void OrderedIndex::fence(Node& node, const Fences& fences) {
+void OrderedIndex::fence(Node& node, const FenceKeys& fences) {
   node.is_open = is_open(fences);
   if (const size_t prefix = prefix_of(node, fences); prefix != node.prefix) {
     set_prefix(node, prefix);
@@ -143,8 +143,8 @@ size_t OrderedIndex::child_of(const Inner& node, std::string_view key) const {
   return is_equal ? at + 1 : at;
 }
 
-OrderedIndex::Fences OrderedIndex::fences_of(const Inner& node, size_t child,
-                                             const Fences& fences) {
+OrderedIndex::FenceKeys OrderedIndex::fences_of(const Inner& node, size_t child,
+                                                const FenceKeys& fences) {
   return {child > 0 ? node.refs[child - 1] : fences.low,
           child < node.count ? node.refs[child] : fences.high};
 }
@@ -199,7 +199,7 @@ void OrderedIndex::insert(Ref ref, const Path& path) {
     root_ = new Leaf;
     ++leaf_count_;
   }
-  const Split split = insert_into(*root_, ref, begin_change(entries_.key(ref), path), Fences{});
+  const Split split = insert_into(*root_, ref, begin_change(entries_.key(ref), path), FenceKeys{});
   ++size_;
   if (split.separator != Slab::kNone) {
     auto* const top = new Inner;
@@ -215,7 +215,7 @@ void OrderedIndex::insert(Ref ref, const Path& path) {
 }
 
 OrderedIndex::Split OrderedIndex::insert_into(Node& node, Ref ref, uint64_t slots,
-                                              const Fences& fences) {
+                                              const FenceKeys& fences) {
   if (node.is_leaf) {
     const std::string_view key = entries_.key(ref);
     fit_prefix(node, key);
@@ -264,7 +264,7 @@ Ref OrderedIndex::make_separator(std::string_view left, std::string_view right) 
 
 // Splits a full leaf, normally in half. After an insert at the end of the last leaf (`at_end`),
 // only the new key moves to the new leaf. So inserts in ascending order produce nearly full leaves.
-OrderedIndex::Split OrderedIndex::split_leaf(Leaf& left, bool at_end, const Fences& fences) {
+OrderedIndex::Split OrderedIndex::split_leaf(Leaf& left, bool at_end, const FenceKeys& fences) {
   const size_t middle = at_end ? kSlots - 1 : kSlots / 2;
   auto* const right = new Leaf;
   ++leaf_count_;
@@ -286,7 +286,7 @@ OrderedIndex::Split OrderedIndex::split_leaf(Leaf& left, bool at_end, const Fenc
   return {separator, right};
 }
 
-OrderedIndex::Split OrderedIndex::split_inner(Inner& left, bool at_end, const Fences& fences) {
+OrderedIndex::Split OrderedIndex::split_inner(Inner& left, bool at_end, const FenceKeys& fences) {
   // The separator at `middle` moves up to the parent, and the right node keeps at least one key.
   const size_t middle = at_end ? kSlots - 2 : kSlots / 2;
   auto* const right = new Inner;
@@ -307,7 +307,7 @@ OrderedIndex::Split OrderedIndex::split_inner(Inner& left, bool at_end, const Fe
 
 Ref OrderedIndex::erase(std::string_view key, const Path& path) {
   ASSERT(root_ != nullptr && size_ > 0);
-  const Ref ref = erase_from(*root_, begin_change(key, path), Fences{});
+  const Ref ref = erase_from(*root_, begin_change(key, path), FenceKeys{});
   ASSERT(entries_.key(ref) == key, "the key to erase is not in the index");
   --size_;
   // Merges may have left the root with no keys and a single child. That child becomes the root.
@@ -320,7 +320,7 @@ Ref OrderedIndex::erase(std::string_view key, const Path& path) {
   return ref;
 }
 
-Ref OrderedIndex::erase_from(Node& node, uint64_t slots, const Fences& fences) {
+Ref OrderedIndex::erase_from(Node& node, uint64_t slots, const FenceKeys& fences) {
   if (node.is_leaf) {
     const size_t at = slots;
     ASSERT(at < node.count, "the key to erase is not in the index");
@@ -339,7 +339,7 @@ Ref OrderedIndex::erase_from(Node& node, uint64_t slots, const Fences& fences) {
 }
 
 // Merges a small child with a neighbour, if the merged node would still have room for inserts.
-void OrderedIndex::merge_child(Inner& parent, size_t child, const Fences& fences) {
+void OrderedIndex::merge_child(Inner& parent, size_t child, const FenceKeys& fences) {
   const size_t first = child == parent.count ? child - 1 : child;
   Node* const left = parent.children[first];
   Node* const right = parent.children[first + 1];
@@ -367,7 +367,7 @@ void OrderedIndex::merge_child(Inner& parent, size_t child, const Fences& fences
   // The merged node covers a wider key range, so its common prefix may be shorter. set_prefix()
   // also rebuilds `heads` (four cached bytes per key). That is always necessary, because the right
   // node's `heads` were not copied.
-  const Fences around = fences_of(parent, first, fences);
+  const FenceKeys around = fences_of(parent, first, fences);
   left->is_open = is_open(around);
   set_prefix(*left, prefix_of(*left, around));
 }
@@ -562,7 +562,7 @@ size_t OrderedIndex::memory_bytes() const {
   return leaf_count_ * sizeof(Leaf) + inner_count_ * sizeof(Inner);
 }
 
-size_t OrderedIndex::check_node(const Node& node, const Fences& fences, size_t depth) const {
+size_t OrderedIndex::check_node(const Node& node, const FenceKeys& fences, size_t depth) const {
   ASSERT(depth < kLevelsMax && node.count < kSlots);
   ASSERT(node.is_open == is_open(fences));
   ASSERT(node.is_open ? node.count == 0 || node.prefix <= common_prefix_of(node)
@@ -580,7 +580,7 @@ size_t OrderedIndex::check_node(const Node& node, const Fences& fences, size_t d
   size_t sum = 0;
   const Inner& here = *inner(&node);
   for (size_t child = 0; child <= here.count; ++child) {
-    const Fences inside = fences_of(here, child, fences);
+    const FenceKeys inside = fences_of(here, child, fences);
     ASSERT(check_node(*here.children[child], inside, depth + 1) == here.sizes[child]);
     sum += here.sizes[child];
   }
@@ -588,7 +588,7 @@ size_t OrderedIndex::check_node(const Node& node, const Fences& fences, size_t d
 }
 
 void OrderedIndex::check_invariants() const {
-  const size_t found = root_ == nullptr ? 0 : check_node(*root_, Fences{}, 0);
+  const size_t found = root_ == nullptr ? 0 : check_node(*root_, FenceKeys{}, 0);
   ASSERT(found == size_);
   size_t walked = 0;
   for (Cursor cursor = first(); cursor.valid(); cursor.next()) {

@@ -45,7 +45,7 @@ class OrderedIndex {
 
  public:
   // `entries` must outlive the index. The index also allocates its separator keys there.
-  explicit OrderedIndex(Entries& entries) : entries_(entries) {}
+  explicit OrderedIndex(SlabEntries& entries) : entries_(entries) {}
   OrderedIndex(const OrderedIndex&) = delete;
   OrderedIndex& operator=(const OrderedIndex&) = delete;
   ~OrderedIndex() { clear(); }
@@ -146,7 +146,7 @@ class OrderedIndex {
   // The two separator keys that bound a node: low <= key < high. At the edge of the tree, the
   // missing bound is kNone. The bounds are references and not strings, because only splits and
   // merges need to read these keys.
-  struct Fences {
+  struct FenceKeys {
     Ref low = Slab::kNone;
     Ref high = Slab::kNone;
   };
@@ -162,14 +162,15 @@ class OrderedIndex {
   };
 
   static uint32_t head_of(std::string_view key, size_t prefix);
-  static bool is_open(const Fences& fences);
+  static bool is_open(const FenceKeys& fences);
   static Leaf* leaf(Node* node) { return static_cast<Leaf*>(node); }
   static Inner* inner(Node* node) { return static_cast<Inner*>(node); }
   static const Inner* inner(const Node* node) { return static_cast<const Inner*>(node); }
 
   [[nodiscard]] Bound lower_bound(const Node& node, std::string_view key) const;
   [[nodiscard]] size_t child_of(const Inner& node, std::string_view key) const;
-  [[nodiscard]] static Fences fences_of(const Inner& node, size_t child, const Fences& fences);
+  [[nodiscard]] static FenceKeys fences_of(const Inner& node, size_t child,
+                                           const FenceKeys& fences);
   [[nodiscard]] const Leaf* leaf_of(std::string_view key) const;
   [[nodiscard]] static uint32_t size_of(const Node& node);
 
@@ -177,10 +178,10 @@ class OrderedIndex {
   static void close_slot(Node& node, size_t at);
   void set_prefix(Node& node, size_t prefix);
   [[nodiscard]] size_t common_prefix_of(const Node& node) const;
-  [[nodiscard]] size_t prefix_of(const Node& node, const Fences& fences) const;
+  [[nodiscard]] size_t prefix_of(const Node& node, const FenceKeys& fences) const;
   // Recomputes the node's common prefix after its bounding separators have changed. REQUIRES:
   // `node.heads` were computed for the node's current prefix.
-  void fence(Node& node, const Fences& fences);
+  void fence(Node& node, const FenceKeys& fences);
   // Before `key` is inserted into the first or last node of a level, shortens the node's common
   // prefix if `key` does not share it.
   void fit_prefix(Node& node, std::string_view key);
@@ -188,20 +189,20 @@ class OrderedIndex {
   // Returns the slots of a current path to `key`, and makes all existing paths outdated.
   [[nodiscard]] uint64_t begin_change(std::string_view key, const Path& path);
   void add_separator(Inner& node, size_t at, Ref separator);
-  Split insert_into(Node& node, Ref ref, uint64_t slots, const Fences& fences);
-  Split split_leaf(Leaf& left, bool at_end, const Fences& fences);
-  Split split_inner(Inner& left, bool at_end, const Fences& fences);
+  Split insert_into(Node& node, Ref ref, uint64_t slots, const FenceKeys& fences);
+  Split split_leaf(Leaf& left, bool at_end, const FenceKeys& fences);
+  Split split_inner(Inner& left, bool at_end, const FenceKeys& fences);
   Ref make_separator(std::string_view left, std::string_view right);
 
-  Ref erase_from(Node& node, uint64_t slots, const Fences& fences);
-  void merge_child(Inner& parent, size_t child, const Fences& fences);
+  Ref erase_from(Node& node, uint64_t slots, const FenceKeys& fences);
+  void merge_child(Inner& parent, size_t child, const FenceKeys& fences);
   void merge_leaves(Leaf& left, Leaf& right);
   void merge_inners(Inner& left, Inner& right, Ref separator);
 
   void free_node(Node* node);
-  size_t check_node(const Node& node, const Fences& fences, size_t depth) const;
+  size_t check_node(const Node& node, const FenceKeys& fences, size_t depth) const;
 
-  Entries& entries_;
+  SlabEntries& entries_;
   Node* root_ = nullptr;
   uint32_t version_ = 1;  // always odd, so it never matches an empty Path
   size_t size_ = 0;

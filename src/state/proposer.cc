@@ -12,7 +12,7 @@ namespace quorate::state {
 void Proposer::propose_despite_overload(Command command, Done done) {
   propose(command,
           [this, command, body = std::string(command.body), done = std::move(done)](
-              const Status& status, std::string_view answer, const Origin& origin) mutable {
+              const Status& status, std::string_view answer, const AnswerOrigin& origin) mutable {
             Reader reader(answer);
             if (!status.ok() || decode_status(reader).reason() != Reason::kOverloaded) {
               return done(status, answer, origin);

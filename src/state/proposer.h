@@ -19,7 +19,7 @@
 namespace quorate::state {
 
 // Says which replica produced an answer, and how stale the answer may be.
-struct Origin {
+struct AnswerOrigin {
   GroupId group;
   Index index;         // the replica's applied index when it produced the answer
   Duration staleness;  // zero for linearizable answers
@@ -28,13 +28,14 @@ struct Origin {
 
 // The completion callback of a command or query. `answer` is the state machine's encoded response,
 // and is valid only during the callback. It is empty if `status` is an error.
-using Done = UniqueFunction<void(const Status& status, std::string_view answer, const Origin&)>;
+using Done =
+    UniqueFunction<void(const Status& status, std::string_view answer, const AnswerOrigin&)>;
 
 struct Command {
   GroupId group;
   ServiceId service = {};
   SessionId session;      // zero or kOwnSession; only a node sets other values (slots.h)
-  uint64_t sequence = 0;  // the deduplication slot and its generation; see SlotUse in slots.h
+  uint64_t sequence = 0;  // the deduplication slot and its generation; see SessionSlot in slots.h
   std::string_view body;  // copied before propose() returns
   Duration timeout = Duration::seconds(10);
   CommandKey key = {};  // none: not deduplicated by key
@@ -83,9 +84,9 @@ struct Query {
 // Direct read access to a local state machine. It is valid only on this thread, and only until the
 // current iteration of the event loop ends.
 struct LocalRead {
-  const Hosted* machine = nullptr;  // null: not possible here and now; use query()
+  const AnyMachine* machine = nullptr;  // null: not possible here and now; use query()
   Stamp now;  // read_here() sets it even without `machine`, provided that the node has a replica
-  Origin origin;
+  AnswerOrigin origin;
 };
 
 // A listener is notified when a replica on this node has applied an entry, was replaced by a

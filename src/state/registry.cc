@@ -110,7 +110,7 @@ std::string encode_ready_query(const std::vector<std::string>& subjects) {
   return query;
 }
 
-bool answer_ready_query(std::string_view query, const Hosted& machine, std::string& answer) {
+bool answer_ready_query(std::string_view query, const AnyMachine& machine, std::string& answer) {
   Reader reader(query);
   if (reader.u8() != kReadyTag) {
     return false;
@@ -156,14 +156,14 @@ bool Registry::has(ServiceId id) const {
   return number < kServicesMax && (*kinds_)[number].factory != nullptr;
 }
 
-std::unique_ptr<Hosted> Registry::make(ServiceId id) const {
+std::unique_ptr<AnyMachine> Registry::make(ServiceId id) const {
   ASSERT(has(id));
-  std::unique_ptr<Hosted> machine = (*kinds_)[static_cast<size_t>(id)].factory();
+  std::unique_ptr<AnyMachine> machine = (*kinds_)[static_cast<size_t>(id)].factory();
   ASSERT(machine != nullptr);
   return machine;
 }
 
-const Hosted& Registry::empty(ServiceId id) const {
+const AnyMachine& Registry::empty(ServiceId id) const {
   ASSERT(has(id));
   return *(*kinds_)[static_cast<size_t>(id)].empty;
 }

@@ -3,8 +3,9 @@
 // embedding API) fills a registry and passes it in, so that src/node knows services only by their
 // numbers.
 //
-// host<M>() converts a typed machine to Hosted: decode the command, apply, encode the answer. Every
-// service's encoded answer begins with its status, so that refusals have the same form everywhere:
+// host<M>() converts a typed machine to AnyMachine: decode the command, apply, encode the answer.
+// Every service's encoded answer begins with its status, so that refusals have the same form
+// everywhere:
 //
 //   success = code u8 (kOk), the service's payload
 //   failure = code u8, optional reason u8, message bytes, optional payload of the service
@@ -53,29 +54,30 @@ concept Machine = requires(M machine, const M& seen, const typename M::Command& 
   { seen.memory_bytes() } -> std::same_as<size_t>;
 };
 
-// A machine whose commands can unblock waiting clients; see Hosted::wake_count().
+// A machine whose commands can unblock waiting clients; see AnyMachine::wake_count().
 template <class M>
-concept Telling = requires(const M& seen) {
+concept WakesClients = requires(const M& seen) {
   { seen.wake_count() } -> std::same_as<uint64_t>;
 };
 
-// A machine that can defragment its memory; see Hosted::compact().
+// A machine that can defragment its memory; see AnyMachine::compact().
 template <class M>
-concept Compacting = requires(M& machine) {
+concept SupportsCompaction = requires(M& machine) {
   machine.compact();
 };
 
-// A machine that reports how many blocked clients could continue; see Hosted::ready().
+// A machine that reports how many blocked clients could continue; see AnyMachine::ready().
 template <class M>
-concept Awaited = requires(const M& seen, std::string_view subject) {
+concept CountsReadyWaiters = requires(const M& seen, std::string_view subject) {
   { seen.ready(subject) } -> std::same_as<uint64_t>;
 };
 
-// A machine with leases that client heartbeats renew; see Hosted::due_step().
+// A machine with leases that client heartbeats renew; see AnyMachine::due_step().
 template <class M>
-concept Leased = requires(const M& seen, const typename M::Query& query, const Heard& heard,
-                          Stamp now, std::string_view subject, std::vector<std::string>& subjects) {
-  { seen.due_step(now, heard) } -> std::same_as<DueStep>;
+concept HasLeases = requires(const M& seen, const typename M::Query& query,
+                             const HeartbeatView& heard, Stamp now, std::string_view subject,
+                             std::vector<std::string>& subjects) {
+  { seen.due_step(now, heard) } -> std::same_as<ExpiryStep>;
   { seen.subjects(query, subjects) } -> std::same_as<void>;
   { seen.has_subject(subject) } -> std::same_as<bool>;
 };
@@ -83,25 +85,27 @@ concept Leased = requires(const M& seen, const typename M::Query& query, const H
 // A machine with a fast path for its most frequent command. For any other command, or an invalid
 // one, apply_quickly() must do nothing and return false; the normal path then handles it.
 template <class M>
-concept Quick = requires(M machine, std::string_view command, const ApplyContext& context,
-                         std::string* answer) {
+concept HasFastPath = requires(M machine, std::string_view command, const ApplyContext& context,
+                               std::string* answer) {
   { machine.apply_quickly(command, context, answer) } -> std::same_as<bool>;
 };
 
 // A machine with commands that may run for long, or that only the leader executes, such as scripts;
-// see Hosted::speculate().
+// see AnyMachine::speculate().
 template <class M>
-concept Speculating = requires(M machine, std::string_view command, const ApplyContext& context,
-                               SpeculationResult& result) {
-  { M::effort_of(command) } -> std::same_as<Effort>;
+concept SupportsSpeculation = requires(M machine, std::string_view command,
+                                       const ApplyContext& context, SpeculationResult& result) {
+  { M::effort_of(command) } -> std::same_as<ExecutionMode>;
   machine.begin_speculation();
   machine.speculate(command, context, result);
   machine.end_speculation(context.yielder);
 };
 
-// A machine that can load a command's data into the CPU cache in advance; see Hosted::prefetch().
+// A machine that can load a command's data into the CPU cache in advance; see
+// AnyMachine::prefetch().
 template <class M>
-concept Prefetching = requires(const M& seen, std::string_view command, uint64_t hint, int step) {
+concept SupportsPrefetch = requires(const M& seen, std::string_view command, uint64_t hint,
+                                    int step) {
   { seen.prefetch_self(step) } -> std::same_as<void>;
   { seen.prefetch(command) } -> std::same_as<uint64_t>;
   { seen.prefetch_more(hint) } -> std::same_as<void>;
@@ -127,7 +131,7 @@ void encode_ok(std::string_view words, std::string& out);
 // Returns the status code of an encoded answer.
 [[nodiscard]] Code code_of(std::string_view answer);
 
-// Encodes a query that asks how many blocked clients could continue now (Hosted::ready()). Each
+// Encodes a query that asks how many blocked clients could continue now (AnyMachine::ready()). Each
 // subject names an object that clients wait for, such as a queue. All services support this query.
 //
 //   query  = 0xff, subjects: count varint, bytes each
@@ -135,7 +139,7 @@ void encode_ok(std::string_view words, std::string& out);
 [[nodiscard]] std::string encode_ready_query(const std::vector<std::string>& subjects);
 // If `query` was made by encode_ready_query(), appends its answer and returns true. Otherwise
 // returns false.
-[[nodiscard]] bool answer_ready_query(std::string_view query, const Hosted& machine,
+[[nodiscard]] bool answer_ready_query(std::string_view query, const AnyMachine& machine,
                                       std::string& answer);
 // Decodes the answer to a query from encode_ready_query(). `subjects` is the number of objects in
 // that query. Returns one count per object, or an empty vector if the answer is an error or
@@ -143,13 +147,13 @@ void encode_ok(std::string_view words, std::string& out);
 [[nodiscard]] std::vector<uint64_t> decode_ready_answer(std::string_view answer, size_t subjects);
 
 template <Machine M>
-class HostedMachine final : public Hosted {
+class HostedMachine final : public AnyMachine {
  public:
   template <class... Args>
   explicit HostedMachine(Args&&... args) : machine_(std::forward<Args>(args)...) {}
 
   bool apply(std::string_view command, const ApplyContext& context, std::string* answer) override {
-    if constexpr (Quick<M>) {
+    if constexpr (HasFastPath<M>) {
       if (machine_.apply_quickly(command, context, answer)) {
         return true;
       }
@@ -168,42 +172,42 @@ class HostedMachine final : public Hosted {
   [[nodiscard]] std::string why_unknown(std::string_view command) const override {
     return M::decode_command(command).status().message();
   }
-  [[nodiscard]] Effort effort_of(std::string_view command) const override {
-    if constexpr (Speculating<M>) {
+  [[nodiscard]] ExecutionMode effort_of(std::string_view command) const override {
+    if constexpr (SupportsSpeculation<M>) {
       return M::effort_of(command);
     }
     return requires { M::kMayYield; }
-    ? Effort::kLong : Effort::kShort;
+    ? ExecutionMode::kLong : ExecutionMode::kShort;
   }
   void begin_speculation() override {
-    if constexpr (Speculating<M>) {
+    if constexpr (SupportsSpeculation<M>) {
       machine_.begin_speculation();
     }
   }
   void speculate(std::string_view command, const ApplyContext& context,
                  SpeculationResult& result) override {
-    if constexpr (Speculating<M>) {
+    if constexpr (SupportsSpeculation<M>) {
       machine_.speculate(command, context, result);
     }
   }
   void end_speculation(Yielder* yielder) override {
-    if constexpr (Speculating<M>) {
+    if constexpr (SupportsSpeculation<M>) {
       machine_.end_speculation(yielder);
     }
   }
   void prefetch_self(int step) const override {
-    if constexpr (Prefetching<M>) {
+    if constexpr (SupportsPrefetch<M>) {
       machine_.prefetch_self(step);
     }
   }
   [[nodiscard]] uint64_t prefetch(std::string_view command) const override {
-    if constexpr (Prefetching<M>) {
+    if constexpr (SupportsPrefetch<M>) {
       return machine_.prefetch(command);
     }
     return 0;
   }
   void prefetch_more(uint64_t hint) const override {
-    if constexpr (Prefetching<M>) {
+    if constexpr (SupportsPrefetch<M>) {
       machine_.prefetch_more(hint);
     }
   }
@@ -217,9 +221,9 @@ class HostedMachine final : public Hosted {
   [[nodiscard]] std::string due_command(Stamp now) const override {
     return machine_.due_command(now);
   }
-  [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard) const override {
-    DueStep step;
-    if constexpr (Leased<M>) {
+  [[nodiscard]] ExpiryStep due_step(Stamp now, const HeartbeatView& heard) const override {
+    ExpiryStep step;
+    if constexpr (HasLeases<M>) {
       step = machine_.due_step(now, heard);
     } else {
       step.command = machine_.due_command(now);
@@ -230,7 +234,7 @@ class HostedMachine final : public Hosted {
     return step;
   }
   void subjects(std::string_view query, std::vector<std::string>& out) const override {
-    if constexpr (Leased<M>) {
+    if constexpr (HasLeases<M>) {
       const Result<typename M::Query> decoded = M::decode_query(query);
       if (decoded.ok()) {
         machine_.subjects(*decoded, out);
@@ -238,19 +242,19 @@ class HostedMachine final : public Hosted {
     }
   }
   [[nodiscard]] bool has_subject(std::string_view subject) const override {
-    if constexpr (Leased<M>) {
+    if constexpr (HasLeases<M>) {
       return machine_.has_subject(subject);
     }
     return false;
   }
   [[nodiscard]] uint64_t wake_count() const override {
-    if constexpr (Telling<M>) {
+    if constexpr (WakesClients<M>) {
       return machine_.wake_count();
     }
     return 0;
   }
   [[nodiscard]] uint64_t ready(std::string_view subject) const override {
-    if constexpr (Awaited<M>) {
+    if constexpr (CountsReadyWaiters<M>) {
       return machine_.ready(subject);
     }
     return 0;
@@ -280,7 +284,7 @@ class HostedMachine final : public Hosted {
     }
     return false;
   }
-  void adopt(const Hosted& restored, bool only_users) override {
+  void adopt(const AnyMachine& restored, bool only_users) override {
     if constexpr (requires { machine_.adopt(machine_, only_users); }) {
       machine_.adopt(static_cast<const HostedMachine&>(restored).machine_, only_users);
     }
@@ -289,13 +293,13 @@ class HostedMachine final : public Hosted {
   void check_invariants() const override { machine_.check_invariants(); }
   [[nodiscard]] size_t memory_bytes() const override { return machine_.memory_bytes(); }
   [[nodiscard]] bool wants_compaction() const override {
-    if constexpr (Compacting<M>) {
+    if constexpr (SupportsCompaction<M>) {
       return machine_.wants_compaction();
     }
     return false;
   }
   void compact() override {
-    if constexpr (Compacting<M>) {
+    if constexpr (SupportsCompaction<M>) {
       machine_.compact();
     }
   }
@@ -307,14 +311,14 @@ class HostedMachine final : public Hosted {
 };
 
 template <Machine M, class... Args>
-[[nodiscard]] std::unique_ptr<Hosted> host(Args&&... args) {
+[[nodiscard]] std::unique_ptr<AnyMachine> host(Args&&... args) {
   return std::make_unique<HostedMachine<M>>(std::forward<Args>(args)...);
 }
 
 // Returns the concrete machine inside `hosted`, so that a caller can read it directly without
 // encoding a query. Returns null if `hosted` is null or wraps another type.
 template <Machine M>
-[[nodiscard]] const M* typed(const Hosted* hosted) {
+[[nodiscard]] const M* typed(const AnyMachine* hosted) {
   if (hosted == nullptr || typeid(*hosted) != typeid(HostedMachine<M>)) {
     return nullptr;
   }
@@ -325,7 +329,7 @@ template <Machine M>
 // complete before the first group is created.
 class Registry {
  public:
-  using Factory = std::function<std::unique_ptr<Hosted>()>;
+  using Factory = std::function<std::unique_ptr<AnyMachine>()>;
 
   // `level` is the newest data format version that the registered machines support.
   explicit Registry(uint8_t level = kFormatLevel) : level_(level) {}
@@ -335,14 +339,14 @@ class Registry {
   void add(ServiceId id, Factory factory);
   [[nodiscard]] bool has(ServiceId id) const;
   // Creates an empty state machine for the service. REQUIRES: has(id).
-  [[nodiscard]] std::unique_ptr<Hosted> make(ServiceId id) const;
+  [[nodiscard]] std::unique_ptr<AnyMachine> make(ServiceId id) const;
   // A machine that is always empty, for reads of services without any data. REQUIRES: has(id).
-  [[nodiscard]] const Hosted& empty(ServiceId id) const;
+  [[nodiscard]] const AnyMachine& empty(ServiceId id) const;
 
  private:
   struct Kind {
     Factory factory;
-    std::unique_ptr<const Hosted> empty;
+    std::unique_ptr<const AnyMachine> empty;
   };
   using Kinds = std::array<Kind, kServicesMax>;
 

@@ -16,7 +16,8 @@
 namespace quorate::state {
 
 // Restores `fresh` from a snapshot of `machine` and replaces it. Returns the transcript output.
-inline std::string restart(std::unique_ptr<Hosted>& machine, std::unique_ptr<Hosted> fresh) {
+inline std::string restart(std::unique_ptr<AnyMachine>& machine,
+                           std::unique_ptr<AnyMachine> fresh) {
   std::string image;
   {
     const std::unique_ptr<SnapshotSource> source = machine->freeze();

@@ -13,7 +13,7 @@ constexpr uint8_t kRoutedMark = 0xfe;
 
 }  // namespace
 
-void begin_routed(const Routing& routing, std::string& out) {
+void begin_routed(const RoutingHeader& routing, std::string& out) {
   if (routing.none()) {
     return;
   }
@@ -24,12 +24,13 @@ void begin_routed(const Routing& routing, std::string& out) {
   writer.varint(routing.epoch);
 }
 
-Routing take_routing(std::string_view& body) {
+RoutingHeader take_routing(std::string_view& body) {
   if (body.empty() || static_cast<uint8_t>(body.front()) != kRoutedMark) [[likely]] {
     return {};
   }
   Reader reader(body.substr(1));
-  const Routing routing{static_cast<ServiceId>(reader.u8()), reader.varint(), reader.varint()};
+  const RoutingHeader routing{static_cast<ServiceId>(reader.u8()), reader.varint(),
+                              reader.varint()};
   if (!reader.ok()) {
     return {};  // malformed: the body stays unchanged, and the state machine will reject it
   }

@@ -1,13 +1,13 @@
 // SPDX-License-Identifier: Apache-2.0
-// Routing: a request prefix that lets a group detect requests routed with outdated settings. It
-// holds the version (epoch) of the settings that the sending node used.
+// RoutingHeader: a request prefix that lets a group detect requests routed with outdated settings.
+// It holds the version (epoch) of the settings that the sending node used.
 //
 // Each node has its own copy of the catalogue, which may be stale. So a request that depends on
 // settings carries their epoch, and the group rejects it unless its own epoch is the same. The
 // group's epoch changes through a log entry, so every request is ordered before or after the
 // change.
 //
-// A request with the prefix is encoded as follows; struct Routing explains the fields.
+// A request with the prefix is encoded as follows; struct RoutingHeader explains the fields.
 //
 //   routed = 0xfe, owner u8, subject varint, epoch varint, the command or query
 #pragma once
@@ -21,21 +21,21 @@
 
 namespace quorate::state {
 
-struct Routing {
+struct RoutingHeader {
   ServiceId owner = ServiceId::kNode;  // the service that holds the epoch; kNode: no check
   uint64_t subject = 0;                // what the settings are about, such as a keyspace
   uint64_t epoch = 0;
 
   [[nodiscard]] bool none() const { return owner == ServiceId::kNode; }
-  bool operator==(const Routing&) const = default;
+  bool operator==(const RoutingHeader&) const = default;
 };
 
 // Appends the prefix that says which version of the settings was used to route a request. Appends
 // nothing if routing.none().
-void begin_routed(const Routing& routing, std::string& out);
+void begin_routed(const RoutingHeader& routing, std::string& out);
 
 // Removes the routing prefix, if any, from `body`, and returns the decoded prefix.
-[[nodiscard]] Routing take_routing(std::string_view& body);
+[[nodiscard]] RoutingHeader take_routing(std::string_view& body);
 [[nodiscard]] inline std::string_view without_routing(std::string_view body) {
   (void)take_routing(body);
   return body;

@@ -72,22 +72,22 @@ RecordKey keyed_key(const CommandKey& key) {
 // effect, and the same request may succeed later.
 bool is_for_now(std::string_view answer) {
   const Code code = code_of(answer);
-  return row_of(code).retry == Retry::kSafe || code == Code::kQuotaExceeded;
+  return row_of(code).retry == RetrySafety::kSafe || code == Code::kQuotaExceeded;
 }
 
-Sessions::Verdict refuse(Code code, std::string message) {
-  return {Sessions::Gate::kRefuse, Status(code, std::move(message))};
+Sessions::DedupVerdict refuse(Code code, std::string message) {
+  return {Sessions::DedupAction::kRefuse, Status(code, std::move(message))};
 }
 
 // Handles a retry whose idempotency key is known: appends the stored answer, or refuses the retry
 // if the answer was too long to be stored.
-Sessions::Verdict repeat(Reader kept, std::string& answer) {
+Sessions::DedupVerdict repeat(Reader kept, std::string& answer) {
   if (kept.u8() == kTooLong) {
     return refuse(Code::kUnknownOutcome,
                   "the request was already executed, but its response was too long to be stored");
   }
   answer.append(kept.rest());
-  return {Sessions::Gate::kRepeat, Status::success()};
+  return {Sessions::DedupAction::kRepeat, Status::success()};
 }
 
 }  // namespace
@@ -171,23 +171,24 @@ void Sessions::store_leap() {
 
 bool Sessions::would_run(const BatchCommand& command, const ApplyContext& context) const {
   std::string answer;
-  return admit(command, context, answer).gate == Gate::kRun;
+  return admit(command, context, answer).gate == DedupAction::kRun;
 }
 
-Sessions::Verdict Sessions::admit(const BatchCommand& command, const ApplyContext& context,
-                                  std::string& answer) const {
+Sessions::DedupVerdict Sessions::admit(const BatchCommand& command, const ApplyContext& context,
+                                       std::string& answer) const {
   ASSERT(!command.session.none() || !command.key.none());
   if (!command.session.none()) {
-    Verdict verdict = admit_slot(command, answer);
-    if (verdict.gate != Gate::kRun || command.key.none()) {
+    DedupVerdict verdict = admit_slot(command, answer);
+    if (verdict.gate != DedupAction::kRun || command.key.none()) {
       return verdict;
     }
   }
   return admit_key(command, context, answer);
 }
 
-Sessions::Verdict Sessions::admit_slot(const BatchCommand& command, std::string& answer) const {
-  const SlotUse use = SlotUse::of(command.sequence);
+Sessions::DedupVerdict Sessions::admit_slot(const BatchCommand& command,
+                                            std::string& answer) const {
+  const SessionSlot use = SessionSlot::of(command.sequence);
   const auto record = table_.find(slot_key(command.session, use.slot));
   if (!record.has_value() || Reader(*record).varint() < use.generation ||
       MUTANT(repeats_are_run_again)) {
@@ -197,18 +198,18 @@ Sessions::Verdict Sessions::admit_slot(const BatchCommand& command, std::string&
     return refuse(Code::kUnknownOutcome,
                   "the request was already executed, but its response is not stored");
   }
-  return {Gate::kRepeat, Status::success()};
+  return {DedupAction::kRepeat, Status::success()};
 }
 
-Sessions::Verdict Sessions::admit_key(const BatchCommand& command, const ApplyContext& context,
-                                      std::string& answer) const {
+Sessions::DedupVerdict Sessions::admit_key(const BatchCommand& command, const ApplyContext& context,
+                                           std::string& answer) const {
   const auto kept = table_.find(keyed_key(command.key));
   if (!kept.has_value()) {
     const Duration age = age_of(command.key);
     if (age == Duration() || !may_have_forgotten(context.measured() - age, context.measured())) {
-      return Verdict{};
+      return DedupVerdict{};
     }
-    return Verdict{Gate::kRefuse, Status(Reason::kForgotten)};
+    return DedupVerdict{DedupAction::kRefuse, Status(Reason::kForgotten)};
   }
   Reader reader(*kept);
   reader.stamp();
@@ -245,7 +246,7 @@ void Sessions::keep(const BatchCommand& command, const ApplyContext& context,
 
 void Sessions::keep_in_slot(const BatchCommand& command, const ApplyContext& context,
                             std::string_view answer) {
-  const SlotUse use = SlotUse::of(command.sequence);
+  const SessionSlot use = SessionSlot::of(command.sequence);
   renew(command.session, context.measured());
   ShortWriter<16> record;
   record.varint(use.generation);
@@ -262,7 +263,7 @@ void Sessions::keep_by_key(const BatchCommand& command, const ApplyContext& cont
   head.u64(fingerprint_of(command));
   head.u8(fits ? kKept : kTooLong);
   const RecordKey key = keyed_key(command.key);
-  const Table::Place place = table_.locate(key);
+  const Table::LookupHint place = table_.locate(key);
   ASSERT(!place.found(), "a result is already stored for this idempotency key");
   table_.put(place, {head.view(), fits ? answer : std::string_view()});
   keyed_.add(due, key);
@@ -459,13 +460,13 @@ void Sessions::check_invariants() const {
 
 // ---- SlotAnswers --------------------------------------------------------------------------------
 
-void SlotAnswers::keep(SessionId session, const SlotUse& use, std::string_view answer) {
+void SlotAnswers::keep(SessionId session, const SessionSlot& use, std::string_view answer) {
   constexpr size_t kReusedBytesMax = 256;
-  std::vector<Kept>& slots = sessions_[session];
+  std::vector<CachedAnswer>& slots = sessions_[session];
   if (slots.size() <= use.slot) {
     slots.resize(use.slot + 1);
   }
-  Kept& kept = slots[use.slot];
+  CachedAnswer& kept = slots[use.slot];
   bytes_ = bytes_ - kept.answer.size() + answer.size();
   if (kept.answer.capacity() > kReusedBytesMax) {
     std::string().swap(kept.answer);
@@ -481,7 +482,7 @@ void SlotAnswers::keep(SessionId session, const SlotUse& use, std::string_view a
 
 void SlotAnswers::drop_older_half() {
   for (auto& [session, slots] : sessions_) {
-    for (Kept& kept : slots) {
+    for (CachedAnswer& kept : slots) {
       if (written_ - kept.position > limits::kSessionBytesMax / 2) {
         bytes_ -= kept.answer.size();
         std::string().swap(kept.answer);
@@ -492,18 +493,18 @@ void SlotAnswers::drop_older_half() {
 
 void SlotAnswers::forget(SessionId session) {
   if (const auto gone = sessions_.extract(session)) {
-    for (const Kept& kept : gone.mapped()) {
+    for (const CachedAnswer& kept : gone.mapped()) {
       bytes_ -= kept.answer.size();
     }
   }
 }
 
-bool SlotAnswers::find(SessionId session, const SlotUse& use, std::string& answer) const {
+bool SlotAnswers::find(SessionId session, const SessionSlot& use, std::string& answer) const {
   const auto at = sessions_.find(session);
   if (at == sessions_.end() || use.slot >= at->second.size()) {
     return false;
   }
-  const Kept& kept = at->second[use.slot];
+  const CachedAnswer& kept = at->second[use.slot];
   if (kept.generation != use.generation || kept.answer.empty()) {
     return false;
   }

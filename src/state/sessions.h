@@ -78,15 +78,15 @@ namespace quorate::state {
 // half of the answers is dropped.
 class SlotAnswers {
  public:
-  void keep(SessionId session, const SlotUse& use, std::string_view answer);
+  void keep(SessionId session, const SessionSlot& use, std::string_view answer);
   void forget(SessionId session);
   // Appends the cached answer for the slot and generation in `use`, or returns false if there is
   // none.
-  [[nodiscard]] bool find(SessionId session, const SlotUse& use, std::string& answer) const;
+  [[nodiscard]] bool find(SessionId session, const SessionSlot& use, std::string& answer) const;
   [[nodiscard]] size_t bytes() const { return bytes_; }
 
  private:
-  struct Kept {
+  struct CachedAnswer {
     uint64_t generation = 0;
     uint64_t position = 0;  // the value of written_ when the answer was stored
     std::string answer;     // empty: there is none
@@ -94,9 +94,9 @@ class SlotAnswers {
 
   void drop_older_half();
 
-  std::map<SessionId, std::vector<Kept>> sessions_;  // each vector is indexed by slot
-  size_t bytes_ = 0;                                 // total size of the stored answers
-  uint64_t written_ = 0;                             // total size of all answers ever stored
+  std::map<SessionId, std::vector<CachedAnswer>> sessions_;  // each vector is indexed by slot
+  size_t bytes_ = 0;                                         // total size of the stored answers
+  uint64_t written_ = 0;  // total size of all answers ever stored
 };
 
 // A log command for ServiceId::kNode. It removes expired sessions, and expired answers that were
@@ -111,13 +111,13 @@ class Sessions : private Table::RestoreObserver {
  public:
   static constexpr int64_t kKeyedAnswerMillisMin = 30 * 1'000;
 
-  enum class Gate : uint8_t {
+  enum class DedupAction : uint8_t {
     kRun,     // a new command: run it, then keep() its answer
     kRepeat,  // a duplicate: `answer` holds the original answer
     kRefuse,  // do not run it; `refusal` says why
   };
-  struct Verdict {
-    Gate gate = Gate::kRun;
+  struct DedupVerdict {
+    DedupAction gate = DedupAction::kRun;
     Status refusal;
   };
 
@@ -137,8 +137,8 @@ class Sessions : private Table::RestoreObserver {
 
   // The deduplication check: decides whether to execute the command, return its stored answer, or
   // reject it. REQUIRES: the command has a session or an idempotency key.
-  [[nodiscard]] Verdict admit(const BatchCommand& command, const ApplyContext& context,
-                              std::string& answer) const;
+  [[nodiscard]] DedupVerdict admit(const BatchCommand& command, const ApplyContext& context,
+                                   std::string& answer) const;
   // The leader runs some commands, such as scripts, before it logs them (speculative execution).
   // Returns the context for such a run: the same as from attended(), but without changing the
   // state.
@@ -184,9 +184,9 @@ class Sessions : private Table::RestoreObserver {
   void count_leap(Stamp at);
   void store_leap();
   [[nodiscard]] Stamp first_due() const { return std::min(leases_.next(), keyed_.next()); }
-  [[nodiscard]] Verdict admit_slot(const BatchCommand& command, std::string& answer) const;
-  [[nodiscard]] Verdict admit_key(const BatchCommand& command, const ApplyContext& context,
-                                  std::string& answer) const;
+  [[nodiscard]] DedupVerdict admit_slot(const BatchCommand& command, std::string& answer) const;
+  [[nodiscard]] DedupVerdict admit_key(const BatchCommand& command, const ApplyContext& context,
+                                       std::string& answer) const;
   [[nodiscard]] bool may_have_forgotten(Stamp sent, Stamp now) const;
   void keep_in_slot(const BatchCommand& command, const ApplyContext& context,
                     std::string_view answer);
@@ -205,8 +205,8 @@ class Sessions : private Table::RestoreObserver {
 
   Table table_;
   // Expiry queues, rebuilt from table_ on restore. Their items are keys of table_.
-  Due leases_;                // every session
-  Due keyed_;                 // every keyed answer, by its age
+  DeadlineQueue leases_;      // every session
+  DeadlineQueue keyed_;       // every keyed answer, by its age
   SlotAnswers slot_answers_;  // not part of the replicated state
   // `leapt_` is the sum of all clock jumps at leader changes. It and `leader_since_` are stored in
   // table_ (under the key "t"), and cached here because every command needs them.

@@ -33,12 +33,12 @@ TEST(sessions, commands_that_overtake_each_other_are_each_run_once) {
 TEST(sessions, retries_of_a_node_are_deduplicated_per_slot_without_opening_a_session) {
   Group group;
   for (uint32_t slot = 0; slot < 128; ++slot) {
-    group.word("w", kSession, SlotUse{slot, 1}.sequence());
+    group.word("w", kSession, SessionSlot{slot, 1}.sequence());
   }
-  EXPECT_EQ(group.word("w", kSession, SlotUse{0, 1, true}.sequence()), "1:w");
-  EXPECT_EQ(group.word("next", kSession, SlotUse{0, 3}.sequence()), "129:next");
-  group.word("late", kSession, SlotUse{0, 2}.sequence());
-  EXPECT_EQ(group.word("other", session_of_node(8), SlotUse{0, 1}.sequence()), "130:other");
+  EXPECT_EQ(group.word("w", kSession, SessionSlot{0, 1, true}.sequence()), "1:w");
+  EXPECT_EQ(group.word("next", kSession, SessionSlot{0, 3}.sequence()), "129:next");
+  group.word("late", kSession, SessionSlot{0, 2}.sequence());
+  EXPECT_EQ(group.word("other", session_of_node(8), SessionSlot{0, 1}.sequence()), "130:other");
   group.machine.check_invariants();
 }
 

@@ -193,8 +193,8 @@ class Slab {
   uint32_t narrow_chunks_ = kNarrowChunks;
 };
 
-// Entries: stores each key together with its record in one Slab block, called an entry. The indexes
-// of a Table point to entries.
+// SlabEntries: stores each key together with its record in one Slab block, called an entry. The
+// indexes of a Table point to entries.
 //
 //   entry = key length u24, record length u24, key, record
 
@@ -208,7 +208,7 @@ struct RecordParts {
   [[nodiscard]] size_t size() const { return head.size() + body.size(); }
 };
 
-class Entries {
+class SlabEntries {
  public:
   static constexpr size_t kKeyBytesMax = 0xff'ffff;
 
@@ -225,7 +225,7 @@ class Entries {
   // size. REQUIRES: `record` does not point into this entry.
   [[nodiscard]] bool assign(Ref ref, const RecordParts& record) {
     char* const at = slab_.at(ref);
-    const Sizes sizes = sizes_at(at);
+    const EntrySizes sizes = sizes_at(at);
     const size_t now = kHeaderBytes + sizes.key + sizes.record;
     const size_t then = kHeaderBytes + sizes.key + record.size();
     if (now != then && Slab::capacity(now) != Slab::capacity(then)) {
@@ -236,7 +236,7 @@ class Entries {
   }
 
   void free(Ref ref) {
-    const Sizes sizes = sizes_at(slab_.at(ref));
+    const EntrySizes sizes = sizes_at(slab_.at(ref));
     slab_.free(ref, kHeaderBytes + sizes.key + sizes.record);
   }
   void clear() { slab_.clear(); }
@@ -249,7 +249,7 @@ class Entries {
   }
   [[nodiscard]] std::string_view record(Ref ref) const {
     const char* const at = slab_.at(ref);
-    const Sizes sizes = sizes_at(at);
+    const EntrySizes sizes = sizes_at(at);
     return {at + kHeaderBytes + sizes.key, sizes.record};
   }
   void prefetch(Ref ref) const { slab_.prefetch(ref); }
@@ -261,14 +261,14 @@ class Entries {
 
  private:
   static constexpr size_t kHeaderBytes = 6;
-  struct Sizes {
+  struct EntrySizes {
     uint32_t key;
     uint32_t record;
   };
 
   // Reads the two 24-bit lengths with two overlapping 32-bit loads, at offsets 0 and 2.
-  static Sizes sizes_at(const char* at) {
-    Sizes words{};
+  static EntrySizes sizes_at(const char* at) {
+    EntrySizes words{};
     std::memcpy(&words.key, at, sizeof(words.key));
     std::memcpy(&words.record, at + 2, sizeof(words.record));
     return {words.key & uint32_t{kKeyBytesMax}, words.record >> 8};

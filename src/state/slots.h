@@ -28,7 +28,7 @@ inline constexpr SessionId kOwnSession{UINT64_MAX};
   return SessionId(1 + (random >> 2));
 }
 
-struct SlotUse {
+struct SessionSlot {
   static constexpr int kSlotBits = 18;
   static constexpr uint32_t kSlotsMax = 1u << kSlotBits;
 
@@ -39,7 +39,7 @@ struct SlotUse {
   // arrive late and still be executed.
   bool is_repeat = false;
 
-  [[nodiscard]] static constexpr SlotUse of(uint64_t sequence) {
+  [[nodiscard]] static constexpr SessionSlot of(uint64_t sequence) {
     return {static_cast<uint32_t>(sequence >> 1) % kSlotsMax, sequence >> (kSlotBits + 1),
             (sequence & 1) != 0};
   }

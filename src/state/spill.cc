@@ -38,11 +38,11 @@ void free_bytes(std::string& bytes) { std::string().swap(bytes); }
 
 }  // namespace
 
-Spilled Spill::place(std::string_view bytes, uint64_t& end) const {
+SpillHandle Spill::place(std::string_view bytes, uint64_t& end) const {
   if (end % block_bytes_ + bytes.size() > block_bytes_) {
     end = rounded_up(end, block_bytes_);
   }
-  const Spilled item{end, bytes.size(), crc32c(bytes)};
+  const SpillHandle item{end, bytes.size(), crc32c(bytes)};
   end += bytes.size();
   if (bytes.size() > block_bytes_) {
     end = rounded_up(end, block_bytes_);
@@ -50,7 +50,7 @@ Spilled Spill::place(std::string_view bytes, uint64_t& end) const {
   return item;
 }
 
-bool Spill::is_place(const Spilled& item, uint64_t end) const {
+bool Spill::is_place(const SpillHandle& item, uint64_t end) const {
   const uint64_t offset = offset_of(item);
   const bool is_in_block = offset == 0 || offset + item.bytes <= block_bytes_;
   return !item.none() && is_in_block && item.address <= end && item.bytes <= end - item.address;
@@ -78,20 +78,21 @@ void Spill::charge_file(uint64_t before, uint64_t after) {
 
 // ---- changes ------------------------------------------------------------------------------------
 
-void Spill::put(const Spilled& item, std::string_view bytes, When when) {
+void Spill::put(const SpillHandle& item, std::string_view bytes, SpillTiming when) {
   ASSERT(item.bytes == bytes.size() && !bytes.empty());
   const uint64_t number = number_of(item);
   Block& block = blocks_[number];
-  ASSERT(block.where == Where::kMemory || when == When::kRestoring,
+  ASSERT(block.where == BlockLocation::kMemory || when == SpillTiming::kRestoring,
          "only a restore may add to a block that is not in memory");
   // Items of a snapshot arrive in any order, so the item's block may already be in a file.
-  const bool is_in_file = block.where == Where::kFile && area_->write_now(item.address, bytes);
+  const bool is_in_file =
+      block.where == BlockLocation::kFile && area_->write_now(item.address, bytes);
   if (is_in_file) {
     if (window_number_ == number) {
       window_number_ = UINT64_MAX;
     }
     charge_file(0, item.bytes);
-  } else if (block.where == Where::kFile) {
+  } else if (block.where == BlockLocation::kFile) {
     recall(number, block);
   }
   if (!is_in_file) {
@@ -129,7 +130,7 @@ void Spill::put_in_memory(Block& block, uint64_t begin, std::string_view bytes) 
 
 void Spill::end_restore(uint64_t end) {
   const auto newest = blocks_.find(end / block_bytes_);
-  if (newest != blocks_.end() && newest->second.where == Where::kFile) {
+  if (newest != blocks_.end() && newest->second.where == BlockLocation::kFile) {
     recall(newest->first, newest->second);
   }
 }
@@ -146,7 +147,7 @@ void Spill::recall(uint64_t number, Block& block) {
     area_->on_damage(address_of(number));
   }
   charge(0, heap_bytes(block.bytes));
-  block.where = Where::kMemory;
+  block.where = BlockLocation::kMemory;
   in_memory_.insert(number);
   charge_file(block.living, 0);
   (void)leave_file(number);  // the range may be written again, so do not discard it
@@ -155,7 +156,7 @@ void Spill::recall(uint64_t number, Block& block) {
 // Each page counts the items that overlap it, so that unused pages can be freed on disk. Adds
 // `change` to the count of every page that `item` overlaps, and returns true if any of those pages
 // is now unused.
-bool Spill::count_pages(Block& block, const Spilled& item, int change) const {
+bool Spill::count_pages(Block& block, const SpillHandle& item, int change) const {
   if (item.bytes > block_bytes_) {
     return false;
   }
@@ -168,14 +169,14 @@ bool Spill::count_pages(Block& block, const Spilled& item, int change) const {
   return is_unused;
 }
 
-void Spill::remove(const Spilled& item) {
+void Spill::remove(const SpillHandle& item) {
   const auto found = blocks_.find(number_of(item));
   ASSERT(found != blocks_.end());
   Block& block = found->second;
   --block.items;
   block.living -= item.bytes;
   const bool has_unused_page = count_pages(block, item, -1);
-  if (block.where == Where::kFile) {
+  if (block.where == BlockLocation::kFile) {
     charge_file(item.bytes, 0);
   }
   const uint32_t sparse = block.items_max / kSparse;
@@ -190,28 +191,28 @@ void Spill::remove(const Spilled& item) {
 
 void Spill::release() {
   is_held_ = false;
-  for (const Spilled& item : std::exchange(removed_, {})) {
+  for (const SpillHandle& item : std::exchange(removed_, {})) {
     remove_now(item);
   }
 }
 
 // Frees the space of a removed item: the whole block if it is now empty, or else the unused pages
 // of the block in its file.
-void Spill::remove_now(const Spilled& item) {
+void Spill::remove_now(const SpillHandle& item) {
   const auto found = blocks_.find(number_of(item));
   if (found == blocks_.end()) {
     return;  // the block was already dropped
   }
-  if (found->second.items == 0 && found->second.where != Where::kWriting) {
+  if (found->second.items == 0 && found->second.where != BlockLocation::kWriting) {
     drop(found);
-  } else if (found->second.where == Where::kFile) {
+  } else if (found->second.where == BlockLocation::kFile) {
     discard_unused(found->first, found->second);
   }
 }
 
 void Spill::drop(Blocks::iterator found) {
   const auto& [number, block] = *found;
-  if (block.where == Where::kFile) {
+  if (block.where == BlockLocation::kFile) {
     if (!leave_file(number)) {
       area_->discard(address_of(number), rounded_up(block.end, SpillArea::kPageBytes));
     }
@@ -253,7 +254,7 @@ void Spill::discard_unused(uint64_t number, const Block& block) {
 void Spill::clear() {
   ASSERT(!is_held_, "cannot clear spilled data while a snapshot is in progress");
   for (const auto& [number, block] : blocks_) {
-    if (block.where == Where::kWriting) {
+    if (block.where == BlockLocation::kWriting) {
       budget_->writing -= block.bytes.size();
     }
   }
@@ -275,7 +276,7 @@ void Spill::clear() {
 // Writes blocks to files until the memory budget is met, oldest first. The block `newest` stays in
 // memory, because items are still being added to it. The blocks of a busy queue are consumed before
 // they become the oldest, so mostly cold data goes to disk.
-void Spill::make_room(uint64_t newest, When when) {
+void Spill::make_room(uint64_t newest, SpillTiming when) {
   while (budget_ != nullptr && budget_->bytes - budget_->writing > budget_->bytes_max &&
          budget_->bytes >= retry_at_ && !in_memory_.empty()) {
     auto oldest = in_memory_.begin();
@@ -286,16 +287,16 @@ void Spill::make_room(uint64_t newest, When when) {
   }
 }
 
-void Spill::write(uint64_t number, Block& block, When when) {
+void Spill::write(uint64_t number, Block& block, SpillTiming when) {
   const size_t before = heap_bytes(block.bytes);
   block.bytes.insert(0, std::exchange(block.begin, 0), '\0');
   block.bytes.resize(rounded_up(block.bytes.size(), SpillArea::kPageBytes));
   charge(before, heap_bytes(block.bytes));
   in_memory_.erase(number);
-  block.where = Where::kWriting;
+  block.where = BlockLocation::kWriting;
   ++files_[file_of(number)];  // keeps the file alive during the write
   budget_->writing += block.bytes.size();
-  if (when == When::kRestoring || budget_->writing > kWritingBytesMax) {
+  if (when == SpillTiming::kRestoring || budget_->writing > kWritingBytesMax) {
     return written(number, area_->write_now(address_of(number), block.bytes));
   }
   area_->write(address_of(number), block.bytes,
@@ -304,19 +305,19 @@ void Spill::write(uint64_t number, Block& block, When when) {
 
 void Spill::written(uint64_t number, bool is_written) {
   const auto found = blocks_.find(number);
-  ASSERT(found != blocks_.end() && found->second.where == Where::kWriting);
+  ASSERT(found != blocks_.end() && found->second.where == BlockLocation::kWriting);
   Block& block = found->second;
   budget_->writing -= block.bytes.size();
   if (!is_written) {
     retry_at_ = budget_->bytes + kRetryBytes;
-    block.where = Where::kMemory;
+    block.where = BlockLocation::kMemory;
     in_memory_.insert(number);
     (void)leave_file(number);
   } else {
     retry_at_ = 0;
     charge(heap_bytes(block.bytes), 0);
     free_bytes(block.bytes);
-    block.where = Where::kFile;
+    block.where = BlockLocation::kFile;
     charge_file(0, block.living);
   }
   if (block.items == 0 && !is_held_) {
@@ -331,11 +332,11 @@ void Spill::written(uint64_t number, bool is_written) {
 
 // ---- reading ------------------------------------------------------------------------------------
 
-std::string_view Spill::read(const Spilled& item) const {
+std::string_view Spill::read(const SpillHandle& item) const {
   constexpr uint64_t kReadSteps = 16;
   steps_ += kReadSteps + Table::steps_for(item.bytes);
   const Block& block = blocks_.at(number_of(item));
-  if (block.where != Where::kFile) {
+  if (block.where != BlockLocation::kFile) {
     return std::string_view(block.bytes).substr(offset_of(item) - block.begin, item.bytes);
   }
   std::string& bytes = read_.emplace_back();
@@ -345,11 +346,11 @@ std::string_view Spill::read(const Spilled& item) const {
   return std::string_view(bytes);
 }
 
-bool Spill::append(const Spilled& item, std::string& out) const {
+bool Spill::append(const SpillHandle& item, std::string& out) const {
   const uint64_t number = number_of(item);
   const Block& block = blocks_.at(number);
   const size_t before = out.size();
-  if (block.where != Where::kFile) {
+  if (block.where != BlockLocation::kFile) {
     out.append(block.bytes, offset_of(item) - block.begin, item.bytes);
     return true;
   }
@@ -363,7 +364,7 @@ bool Spill::append(const Spilled& item, std::string& out) const {
   return is_good;
 }
 
-bool Spill::read_from_file(uint64_t number, const Block& block, const Spilled& item,
+bool Spill::read_from_file(uint64_t number, const Block& block, const SpillHandle& item,
                            std::string& out) const {
   if (is_large(block)) {
     const size_t before = out.size();
@@ -383,7 +384,7 @@ bool Spill::read_from_file(uint64_t number, const Block& block, const Spilled& i
 size_t Spill::memory_bytes() const {
   constexpr size_t kNodeBytes = 48;
   return memory_bytes_ + blocks_.size() * (sizeof(Block) + kNodeBytes) + window_.capacity() +
-         removed_.capacity() * sizeof(Spilled);
+         removed_.capacity() * sizeof(SpillHandle);
 }
 
 void Spill::check_invariants() const {
@@ -392,16 +393,16 @@ void Spill::check_invariants() const {
   size_t in_memory = 0;
   std::map<uint64_t, uint32_t> files;
   for (const auto& [number, block] : blocks_) {
-    ASSERT(block.items > 0 || block.where == Where::kWriting || is_held_);
-    ASSERT((block.where == Where::kFile) == block.bytes.empty());
+    ASSERT(block.items > 0 || block.where == BlockLocation::kWriting || is_held_);
+    ASSERT((block.where == BlockLocation::kFile) == block.bytes.empty());
     memory += heap_bytes(block.bytes);
-    if (block.where == Where::kFile) {
+    if (block.where == BlockLocation::kFile) {
       file += block.living;
     }
-    if (block.where == Where::kMemory) {
+    if (block.where == BlockLocation::kMemory) {
       ++in_memory;
     }
-    if (block.where != Where::kMemory) {
+    if (block.where != BlockLocation::kMemory) {
       ++files[file_of(number)];
     }
   }

@@ -32,12 +32,12 @@
 namespace quorate::state {
 
 // A handle for an item in a Spill: its address, its size and its CRC32C.
-struct Spilled {
+struct SpillHandle {
   uint64_t address = 0;
   uint64_t bytes = 0;
   uint32_t checksum = 0;
   [[nodiscard]] bool none() const { return bytes == 0; }
-  bool operator==(const Spilled&) const = default;
+  bool operator==(const SpillHandle&) const = default;
 };
 
 class Spill {
@@ -57,35 +57,35 @@ class Spill {
 
   // Assigns the address of the next item. `end` is the end of the previous item, and is advanced.
   // REQUIRES: !bytes.empty().
-  [[nodiscard]] Spilled place(std::string_view bytes, uint64_t& end) const;
+  [[nodiscard]] SpillHandle place(std::string_view bytes, uint64_t& end) const;
 
   // Validates an item's address and size after they were read from a snapshot. Returns true if
   // place() could have produced them, and the item ends at or before `end`.
-  [[nodiscard]] bool is_place(const Spilled& item, uint64_t end) const;
+  [[nodiscard]] bool is_place(const SpillHandle& item, uint64_t end) const;
 
   // put() stores an item at the address that place() has assigned, which must be unused. Pass
   // kRestoring while a snapshot is restored: items then arrive in any order, and file writes are
   // synchronous because the event loop does not run.
-  enum class When : uint8_t { kNow, kRestoring };
-  void put(const Spilled& item, std::string_view bytes, When when = When::kNow);
+  enum class SpillTiming : uint8_t { kNow, kRestoring };
+  void put(const SpillHandle& item, std::string_view bytes, SpillTiming when = SpillTiming::kNow);
   // Must be called after the last put() of a restore. `end` is the address of the next item. If the
   // block at that address is in a file, this function reads it back into memory so that items can
   // be added. They cannot be added in the file: unused file ranges are freed by punching holes, and
   // a hole must not be written again.
   void end_restore(uint64_t end);
-  void remove(const Spilled& item);
+  void remove(const SpillHandle& item);
   void clear();
 
   // Returns the item's bytes. The view stays valid across further read() calls, but not across any
   // other call. It is empty if the item is damaged on disk (see SpillArea::on_damage()).
-  [[nodiscard]] std::string_view read(const Spilled& item) const;
+  [[nodiscard]] std::string_view read(const SpillHandle& item) const;
   // Appends the item's bytes to `out`. Returns false if they are damaged on disk; `out` grows by
   // the item's size even then.
-  bool append(const Spilled& item, std::string& out) const;
+  bool append(const SpillHandle& item, std::string& out) const;
   // True if any item was found to be damaged.
   [[nodiscard]] bool is_damaged() const { return is_damaged_; }
-  // The cost of all calls of read() so far, for Hosted::steps(). It does not depend on whether an
-  // item was in memory or on disk, because that differs between replicas.
+  // The cost of all calls of read() so far, for AnyMachine::steps(). It does not depend on whether
+  // an item was in memory or on disk, because that differs between replicas.
   [[nodiscard]] uint64_t steps() const { return steps_; }
   // Frees the copies that read() has made.
   void end_reads() const { read_.clear(); }
@@ -102,7 +102,7 @@ class Spill {
 
  private:
   static constexpr size_t kPages = kBlockBytes / SpillArea::kPageBytes;
-  enum class Where : uint8_t { kMemory, kWriting, kFile };
+  enum class BlockLocation : uint8_t { kMemory, kWriting, kFile };
   struct Block {
     std::string bytes = {};  // the content from `begin` on; empty if only in the file
     uint64_t begin = 0;      // offset in the block
@@ -110,29 +110,29 @@ class Spill {
     uint32_t items = 0;
     uint32_t items_max = 0;
     uint64_t living = 0;  // total size of the live items
-    Where where = Where::kMemory;
+    BlockLocation where = BlockLocation::kMemory;
     std::array<uint16_t, kPages> pages = {};  // live items per page; unused for a large item
   };
   using Blocks = std::map<uint64_t, Block>;
 
   void put_in_memory(Block& block, uint64_t begin, std::string_view bytes);
   void recall(uint64_t number, Block& block);
-  bool count_pages(Block& block, const Spilled& item, int change) const;
-  void remove_now(const Spilled& item);
+  bool count_pages(Block& block, const SpillHandle& item, int change) const;
+  void remove_now(const SpillHandle& item);
   void drop(Blocks::iterator block);
   bool leave_file(uint64_t number);
-  void make_room(uint64_t newest, When when);
-  void write(uint64_t number, Block& block, When when);
+  void make_room(uint64_t newest, SpillTiming when);
+  void write(uint64_t number, Block& block, SpillTiming when);
   void written(uint64_t number, bool is_written);
   void discard_unused(uint64_t number, const Block& block);
-  [[nodiscard]] bool read_from_file(uint64_t number, const Block& block, const Spilled& item,
+  [[nodiscard]] bool read_from_file(uint64_t number, const Block& block, const SpillHandle& item,
                                     std::string& out) const;
   void charge(size_t before, size_t after);
 
-  [[nodiscard]] uint64_t number_of(const Spilled& item) const {
+  [[nodiscard]] uint64_t number_of(const SpillHandle& item) const {
     return item.address / block_bytes_;
   }
-  [[nodiscard]] uint64_t offset_of(const Spilled& item) const {
+  [[nodiscard]] uint64_t offset_of(const SpillHandle& item) const {
     return item.address % block_bytes_;
   }
   [[nodiscard]] uint64_t address_of(uint64_t number) const { return number * block_bytes_; }
@@ -155,7 +155,7 @@ class Spill {
   // grown to this many bytes.
   uint64_t retry_at_ = 0;
   bool is_held_ = false;
-  std::vector<Spilled> removed_;  // removals deferred until release()
+  std::vector<SpillHandle> removed_;  // removals deferred until release()
   // A cached copy of the block that was last read from a file. Items are mostly read in order, so
   // the next one is usually in the same block.
   mutable uint64_t window_number_ = UINT64_MAX;

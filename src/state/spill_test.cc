@@ -26,9 +26,9 @@ std::string text_of(uint64_t number, size_t size) {
 // Adds items, and keeps their expected contents.
 struct Filled {
   explicit Filled(Spill& to) : spill(to) {}
-  Spilled put(size_t size, Spill::When when = Spill::When::kNow) {
+  SpillHandle put(size_t size, Spill::SpillTiming when = Spill::SpillTiming::kNow) {
     const std::string text = text_of(items.size(), size);
-    const Spilled item = spill.place(text, end);
+    const SpillHandle item = spill.place(text, end);
     EXPECT_TRUE(spill.is_place(item, end));
     spill.put(item, text, when);
     items.emplace_back(item, text);
@@ -47,7 +47,7 @@ struct Filled {
 
   Spill& spill;
   uint64_t end = 0;
-  std::vector<std::pair<Spilled, std::string>> items;
+  std::vector<std::pair<SpillHandle, std::string>> items;
 };
 
 TEST(spill, without_a_disk_everything_is_in_memory) {
@@ -91,7 +91,7 @@ TEST(spill, the_space_of_removed_items_is_reclaimed_although_their_neighbours_st
     (void)filled.put(1'000);
     disk.work();
   }
-  std::vector<std::pair<Spilled, std::string>> staying;
+  std::vector<std::pair<SpillHandle, std::string>> staying;
   for (size_t item = 0; item < filled.items.size(); ++item) {
     if (item % 100 == 0) {
       staying.push_back(filled.items[item]);
@@ -129,8 +129,8 @@ TEST(spill, a_block_that_is_emptied_during_its_write_is_freed_after_the_snapshot
   Spill spill;
   spill.use(disk);
   Filled filled(spill);
-  const Spilled first = filled.put(Spill::kBlockBytes - 100);
-  const Spilled second = filled.put(1'000);  // the first item's block is being written
+  const SpillHandle first = filled.put(Spill::kBlockBytes - 100);
+  const SpillHandle second = filled.put(1'000);  // the first item's block is being written
   spill.remove(first);
   spill.hold();
   disk.work();
@@ -147,7 +147,8 @@ TEST(spill, a_write_to_a_full_disk_loses_nothing_and_is_retried) {
   Filled filled(spill);
   for (int item = 0; item < 10'000; ++item) {
     disk.is_full = item > 2'000 && item < 6'000;
-    (void)filled.put(1'000, item % 2 == 0 ? Spill::When::kNow : Spill::When::kRestoring);
+    (void)filled.put(1'000,
+                     item % 2 == 0 ? Spill::SpillTiming::kNow : Spill::SpillTiming::kRestoring);
     disk.work();
   }
   filled.check();
@@ -167,7 +168,8 @@ TEST(spill, items_can_be_restored_in_any_order) {
   second.use(disk);
   for (const size_t rest : {2, 0, 1}) {
     for (size_t item = rest; item < filled.items.size(); item += 3) {
-      second.put(filled.items[item].first, filled.items[item].second, Spill::When::kRestoring);
+      second.put(filled.items[item].first, filled.items[item].second,
+                 Spill::SpillTiming::kRestoring);
     }
   }
   second.end_restore(filled.end);
@@ -193,7 +195,7 @@ TEST(spill, after_a_restore_nothing_is_written_where_the_newest_block_was_discar
   Spill second;
   second.use(disk);
   for (size_t item = filled.items.size(); item-- > 0;) {  // the newest block is written first
-    second.put(filled.items[item].first, filled.items[item].second, Spill::When::kRestoring);
+    second.put(filled.items[item].first, filled.items[item].second, Spill::SpillTiming::kRestoring);
   }
   second.end_restore(filled.end);
   Filled restored(second);

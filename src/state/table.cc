@@ -15,9 +15,9 @@ namespace {
 
 constexpr char kAbsent = 0;
 constexpr char kPresent = 1;
-// A snapshot is written in pieces, one per call of Source::next(). This limits the keys that one
-// call visits. The byte limit alone does not bound the time, because keys added since freeze() are
-// skipped without producing bytes.
+// A snapshot is written in pieces, one per call of FrozenSource::next(). This limits the keys that
+// one call visits. The byte limit alone does not bound the time, because keys added since freeze()
+// are skipped without producing bytes.
 constexpr size_t kStepsMax = 2'000;
 // The maximum size of an entry's header in a snapshot: two varints.
 constexpr size_t kImageHeaderBytesMax = 20;
@@ -28,10 +28,10 @@ constexpr uint64_t kRecordBytesMax = limits::kValueBytesMax + 64 * 1024;
 
 // Writes the table as it was at freeze(). It merges, in key order, the live entries with the side
 // table that holds the old records of the keys changed since then.
-class Table::Source final : public SnapshotSource {
+class Table::FrozenSource final : public SnapshotSource {
  public:
-  Source(Table& table, std::string header) : table_(table), header_(std::move(header)) {}
-  ~Source() override { table_.freeze_.reset(); }
+  FrozenSource(Table& table, std::string header) : table_(table), header_(std::move(header)) {}
+  ~FrozenSource() override { table_.freeze_.reset(); }
 
   bool next(size_t bytes_target, std::string& out) override {
     if (ended_) {
@@ -39,7 +39,7 @@ class Table::Source final : public SnapshotSource {
     }
     out.append(std::exchange(header_, {}));
     const size_t end = out.size() + bytes_target;
-    Freeze& freeze = *table_.freeze_;
+    SnapshotState& freeze = *table_.freeze_;
     Cursor live = table_.at_or_after(freeze.cursor);
     if (freeze.has_cursor && live.valid() && live.key() == freeze.cursor) {
       live.next();
@@ -72,7 +72,7 @@ class Table::Source final : public SnapshotSource {
   // Writes one key to the snapshot. If the key has changed since freeze(), its old state is read
   // from `aside`.
   void step(Cursor& live, Cursor& aside, std::string& out) {
-    Freeze& freeze = *table_.freeze_;
+    SnapshotState& freeze = *table_.freeze_;
     const bool from_aside = aside.valid() && (!live.valid() || aside.key() <= live.key());
     const std::string_view key = from_aside ? aside.key() : live.key();
     if (!from_aside) {
@@ -101,7 +101,7 @@ class Table::Source final : public SnapshotSource {
   }
 
   void finish(std::string& out) {
-    const Freeze& freeze = *table_.freeze_;
+    const SnapshotState& freeze = *table_.freeze_;
     if (!MUTANT(snapshot_misses_changed_entry)) {
       ASSERT(written_ == freeze.count && digest_ == freeze.digest,
              "the snapshot must match the table as it was at freeze()");
@@ -113,7 +113,7 @@ class Table::Source final : public SnapshotSource {
     ended_ = true;
   }
 
-  static void drop_written(Freeze& freeze) {
+  static void drop_written(SnapshotState& freeze) {
     for (Cursor first = freeze.aside->first();
          first.valid() && freeze.has_cursor && first.key() <= freeze.cursor;
          first = freeze.aside->first()) {
@@ -137,10 +137,10 @@ uint64_t Table::digest_of(std::string_view key, std::string_view record) {
   return hash64(record, hash64(key));
 }
 
-Table::Place Table::locate(std::string_view key) const {
+Table::LookupHint Table::locate(std::string_view key) const {
   ++work_;
   ASSERT(key.size() <= kKeyBytesMax);
-  Place place;
+  LookupHint place;
   place.key_ = key;
   if (is_hashed(key)) {
     place.hash_ = hash_.hash(key);
@@ -151,13 +151,13 @@ Table::Place Table::locate(std::string_view key) const {
   return place;
 }
 
-std::string_view Table::record(const Place& place) const {
+std::string_view Table::record(const LookupHint& place) const {
   ASSERT(place.found());
   return entries_.record(place.path_.found);
 }
 
 std::optional<std::string_view> Table::find(std::string_view key) const {
-  const Place place = locate(key);
+  const LookupHint place = locate(key);
   if (!place.found()) {
     return std::nullopt;
   }
@@ -173,7 +173,7 @@ Table::Cursor Table::any_between(std::string_view begin, std::string_view end,
   return at_rank(first < behind ? first + mix64(random) % (behind - first) : size());
 }
 
-void Table::put(const Place& place, const RecordParts& record) {
+void Table::put(const LookupHint& place, const RecordParts& record) {
   ASSERT(record.size() <= kRecordBytesMax, "the record exceeds the table's size limit");
   record_steps_ += kChangeSteps + steps_for(place.key_.size() + record.size());
   if (freeze_ != nullptr) {
@@ -189,7 +189,7 @@ void Table::put(const Place& place, const RecordParts& record) {
   }
 }
 
-void Table::insert(const Place& place, const RecordParts& record) {
+void Table::insert(const LookupHint& place, const RecordParts& record) {
   const Ref ref = entries_.make(place.key_, record);
   if (is_hashed(place.key_)) {
     hash_.insert(place.hash_, ref);
@@ -199,7 +199,7 @@ void Table::insert(const Place& place, const RecordParts& record) {
   bytes_ += place.key_.size() + record.size();
 }
 
-void Table::replace(const Place& place, const RecordParts& record) {
+void Table::replace(const LookupHint& place, const RecordParts& record) {
   const std::string_view old = entries_.record(place.path_.found);
   const uint64_t key_hash = hash64(place.key_);
   digest_ -= hash64(old, key_hash);
@@ -217,7 +217,7 @@ void Table::replace(const Place& place, const RecordParts& record) {
   bytes_ += record.size();
 }
 
-void Table::erase(const Place& place) {
+void Table::erase(const LookupHint& place) {
   ASSERT(place.found());
   if (freeze_ != nullptr) {
     keep_old(place);
@@ -237,7 +237,7 @@ void Table::erase(const Place& place) {
 }
 
 bool Table::erase(std::string_view key) {
-  const Place place = locate(key);
+  const LookupHint place = locate(key);
   if (place.found()) {
     erase(place);
   }
@@ -246,12 +246,12 @@ bool Table::erase(std::string_view key) {
 
 // Copy-on-write for a snapshot in progress: saves a key's old record before its first change,
 // unless the snapshot has already passed that key. REQUIRES: freeze_ is set.
-void Table::keep_old(const Place& place) {
+void Table::keep_old(const LookupHint& place) {
   if ((freeze_->has_cursor && place.key_ <= freeze_->cursor) || !freeze_->may_contain(place.key_) ||
       MUTANT(snapshot_misses_changed_entry)) {
     return;
   }
-  const Place aside = freeze_->aside->locate(place.key_);
+  const LookupHint aside = freeze_->aside->locate(place.key_);
   if (aside.found()) {
     return;
   }
@@ -289,14 +289,14 @@ size_t Table::used_bytes() const {
 
 std::unique_ptr<SnapshotSource> Table::freeze(std::string header) {
   ASSERT(freeze_ == nullptr, "a snapshot of this table is already in progress");
-  freeze_ = std::make_unique<Freeze>();
+  freeze_ = std::make_unique<SnapshotState>();
   freeze_->aside = std::make_unique<Table>(unhashed_);
   freeze_->count = size();
   freeze_->digest = digest_;
   for (Cursor at = last(); at.valid() && !at.key().empty(); at = before(at.key().substr(0, 1))) {
     freeze_->last_keys[static_cast<uint8_t>(at.key().front())] = at.key();
   }
-  return std::make_unique<Source>(*this, std::move(header));
+  return std::make_unique<FrozenSource>(*this, std::move(header));
 }
 
 void Table::restore_begin(size_t header_bytes) {

@@ -40,11 +40,11 @@
 
 namespace quorate::state {
 
-// Journal: an undo log. It holds the old records of a Table in the order of the changes.
+// UndoJournal: an undo log. It holds the old records of a Table in the order of the changes.
 
-class Journal {
+class UndoJournal {
  public:
-  struct Old {
+  struct UndoRecord {
     std::string_view key;
     std::optional<std::string_view> record;  // none: the key was absent
   };
@@ -58,11 +58,11 @@ class Journal {
     blocks_.back().append(key).append(record.value_or(""));
     sizes_.push_back({static_cast<uint32_t>(key.size()),
                       record.has_value() ? static_cast<uint32_t>(record->size()) : kAbsent});
-    bytes_ += bytes + sizeof(Sizes);
+    bytes_ += bytes + sizeof(EntrySizes);
   }
   // The views are valid until the next change of the journal. REQUIRES: size() > 0.
-  [[nodiscard]] Old last() const {
-    const Sizes sizes = sizes_.back();
+  [[nodiscard]] UndoRecord last() const {
+    const EntrySizes sizes = sizes_.back();
     const std::string_view block = blocks_.back();
     const std::string_view both = block.substr(block.size() - sizes.bytes());
     return {both.substr(0, sizes.key),
@@ -70,7 +70,7 @@ class Journal {
   }
   void remove_last() {
     blocks_.back().resize(blocks_.back().size() - sizes_.back().bytes());
-    bytes_ -= sizes_.back().bytes() + sizeof(Sizes);
+    bytes_ -= sizes_.back().bytes() + sizeof(EntrySizes);
     sizes_.pop_back();
     while (blocks_.size() > 1 && blocks_.back().empty()) {
       blocks_.pop_back();
@@ -92,20 +92,20 @@ class Journal {
  private:
   static constexpr size_t kBlockBytes = 64 * 1024;
   static constexpr uint32_t kAbsent = UINT32_MAX;
-  struct Sizes {
+  struct EntrySizes {
     uint32_t key;
     uint32_t record;
     [[nodiscard]] size_t bytes() const { return size_t{key} + (record == kAbsent ? 0 : record); }
   };
 
   std::vector<std::string> blocks_;
-  std::deque<Sizes> sizes_;
+  std::deque<EntrySizes> sizes_;
   uint64_t bytes_ = 0;
 };
 
 class Table {
  public:
-  static constexpr size_t kKeyBytesMax = Entries::kKeyBytesMax;
+  static constexpr size_t kKeyBytesMax = SlabEntries::kKeyBytesMax;
 
   // Keys whose first byte equals `unhashed` are left out of the hash index. That saves memory and
   // makes inserts faster, but looking up such a key requires a search of the B+-tree.
@@ -117,7 +117,7 @@ class Table {
 
   // The result of a lookup, which put() and erase() can use without searching again. It stays valid
   // until the table changes, and refers to the caller's key without copying it.
-  class Place {
+  class LookupHint {
    public:
     [[nodiscard]] bool found() const { return path_.found != Slab::kNone; }
     [[nodiscard]] std::string_view key() const { return key_; }
@@ -129,7 +129,7 @@ class Table {
     OrderedIndex::Path path_;  // after a lookup in the hash index, only `found` is set
   };
 
-  [[nodiscard]] Place locate(std::string_view key) const;
+  [[nodiscard]] LookupHint locate(std::string_view key) const;
   // Prefetches the hash bucket of `key` for a later locate(). Returns a hint that can be passed to
   // prefetch_entry() a little later, to fetch the entry itself.
   [[nodiscard]] uint64_t prefetch(std::string_view key) const {
@@ -154,20 +154,20 @@ class Table {
     order_.prefetch_first();
   }
   // REQUIRES: place.found(). The result is valid until the table changes.
-  [[nodiscard]] std::string_view record(const Place& place) const;
+  [[nodiscard]] std::string_view record(const LookupHint& place) const;
   [[nodiscard]] std::optional<std::string_view> find(std::string_view key) const;
 
   // Inserts or replaces a record. `record` must not point into the table.
-  void put(const Place& place, const RecordParts& record);
+  void put(const LookupHint& place, const RecordParts& record);
   void put(std::string_view key, std::string_view record) { put(locate(key), {record, {}}); }
   // REQUIRES: place.found().
-  void erase(const Place& place);
+  void erase(const LookupHint& place);
   // Returns true if the key existed.
   bool erase(std::string_view key);
   // REQUIRES: no snapshot is in progress (see freeze()).
   void clear();
   // Defragments the memory; see Slab::compact(). Like any write, compact() invalidates all views,
-  // Place objects and cursors.
+  // LookupHint objects and cursors.
   [[nodiscard]] bool wants_compaction() const { return entries_.wants_compaction(); }
   void compact();
 
@@ -216,7 +216,7 @@ class Table {
 
   // Turns on undo logging: from now on, each change first saves the old record in `journal`. Pass
   // null to turn undo logging off.
-  void set_journal(Journal* journal) { journal_ = journal; }
+  void set_journal(UndoJournal* journal) { journal_ = journal; }
 
   [[nodiscard]] size_t size() const { return order_.size(); }
   // The size of keys and records without overhead; the same on every replica.
@@ -229,8 +229,8 @@ class Table {
   // Counts lookups and cursor steps, so that tests can detect a command that does too much work
   // (kCommandWorkMax). The count is not part of the replicated state.
   [[nodiscard]] uint64_t work() const { return work_; }
-  // The cost of all lookups, cursor steps and changes so far, for Hosted::steps(). It depends only
-  // on the calls and on the table's content, and not on the layout in memory.
+  // The cost of all lookups, cursor steps and changes so far, for AnyMachine::steps(). It depends
+  // only on the calls and on the table's content, and not on the layout in memory.
   [[nodiscard]] uint64_t steps() const { return work_ * kLookupSteps + record_steps_; }
   // The cost of copying or parsing this many bytes.
   [[nodiscard]] static constexpr uint64_t steps_for(size_t bytes) { return bytes / 64; }
@@ -265,11 +265,11 @@ class Table {
   static constexpr uint64_t kLookupSteps = 3;
   static constexpr uint64_t kChangeSteps = 8;
 
-  class Source;
+  class FrozenSource;
   // The state of a snapshot in progress. The snapshot must show the table as it was at freeze(). So
   // if a key changes before the snapshot has reached it, `aside` saves its old state: the byte 1
   // followed by the old record, or the byte 0 if the key did not exist.
-  struct Freeze {
+  struct SnapshotState {
     // Returns false if the key is certainly newer than the snapshot.
     [[nodiscard]] bool may_contain(std::string_view key) const {
       return key.empty() || key <= last_keys[static_cast<uint8_t>(key.front())];
@@ -284,7 +284,7 @@ class Table {
     uint64_t count = 0;
     uint64_t digest = 0;
   };
-  struct Restore {
+  struct RestoreState {
     size_t header_bytes = 0;  // header bytes still expected
     std::string pending = {};
     std::string last_key = {};
@@ -297,25 +297,25 @@ class Table {
   [[nodiscard]] bool is_hashed(std::string_view key) const {
     return key.empty() || key.front() != unhashed_;
   }
-  void keep_old(const Place& place);
-  void insert(const Place& place, const RecordParts& record);
-  void replace(const Place& place, const RecordParts& record);
+  void keep_old(const LookupHint& place);
+  void insert(const LookupHint& place, const RecordParts& record);
+  void replace(const LookupHint& place, const RecordParts& record);
   [[nodiscard]] Status restore_header();
   [[nodiscard]] Status restore_entries();
   [[nodiscard]] bool restore_one(Reader& reader, Status& failure);
   [[nodiscard]] Status restore_fail(std::string message);
 
   const std::optional<char> unhashed_;
-  Entries entries_;
+  SlabEntries entries_;
   HashIndex hash_;
   OrderedIndex order_;
   uint64_t bytes_ = 0;
   uint64_t digest_ = 0;
   mutable uint64_t work_ = 0;
   mutable uint64_t record_steps_ = 0;  // for the records that find() returned, and for changes
-  std::unique_ptr<Freeze> freeze_;
-  Journal* journal_ = nullptr;
-  Restore restore_;
+  std::unique_ptr<SnapshotState> freeze_;
+  UndoJournal* journal_ = nullptr;
+  RestoreState restore_;
 };
 
 }  // namespace quorate::state

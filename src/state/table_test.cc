@@ -128,7 +128,7 @@ TEST(table, compaction_frees_the_memory_of_scattered_deletions) {
 
 // In a table that used hash64(), these keys would share one bucket, whatever the seed.
 TEST(table, keys_that_were_chosen_to_collide_are_spread_over_the_buckets) {
-  Entries entries;
+  SlabEntries entries;
   const HashIndex index(entries);
   std::set<uint64_t> stable;
   std::set<uint64_t> buckets;
@@ -167,7 +167,7 @@ TEST(table, behaves_like_a_map_with_unhashed_keys_and_outdated_paths) {
   std::map<std::string, std::string> model;
   for (int step = 0; step < 100'000; ++step) {
     const std::string key = "u" + std::to_string(prng.below(30'000) * 7'919);
-    const Table::Place place = table.locate(key);
+    const Table::LookupHint place = table.locate(key);
     ASSERT_EQ(place.found(), model.contains(key));
     if (const std::string before = key.substr(0, key.size() - 1) + "-"; prng.bernoulli(1, 8)) {
       table.put(before, model[before]);
@@ -563,7 +563,7 @@ TEST(slab, the_capacity_of_a_block_is_at_least_the_requested_size) {
 
 TEST(deadline_index, items_are_ordered_by_timestamp_and_then_by_id) {
   Prng prng(testing::seed(23));
-  Due due;
+  DeadlineQueue due;
   std::map<std::pair<int64_t, std::string>, bool> model;
   for (int step = 0; step < 20'000; ++step) {
     const int64_t micros = static_cast<int64_t>(prng.below(2'000)) - 1'000;

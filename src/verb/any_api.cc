@@ -12,7 +12,7 @@ bool read_arguments(MutableValue verb, FieldSource& source, PrintableDone& done)
   return status.ok();
 }
 
-void deliver_answer(Printable answer, const Origin& origin, PrintableDone& done) {
+void deliver_answer(Printable answer, const AnswerOrigin& origin, PrintableDone& done) {
   done(answer, origin);
 }
 

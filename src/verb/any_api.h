@@ -19,7 +19,7 @@
 
 namespace quorate::verb {
 
-using PrintableDone = UniqueFunction<void(const Result<Printable>&, const Origin&)>;
+using PrintableDone = UniqueFunction<void(const Result<Printable>&, const AnswerOrigin&)>;
 
 struct VerbInfo {
   Verb verb;
@@ -31,7 +31,7 @@ struct VerbInfo {
   bool is_ordered_by_scope = false;
   // Executes the operation with the arguments in `source`. Unknown arguments are an error. If the
   // operation has to wait, returns an id that can be passed to give_up() to cancel it.
-  uint64_t (*call)(AnyCalls& api, FieldSource& source, const CallOptions& options,
+  uint64_t (*call)(PolledApi& api, FieldSource& source, const CallOptions& options,
                    PrintableDone done) = nullptr;
   // Reads every argument from `source`, but does not execute the operation. schema.h uses this to
   // discover the arguments, by passing a source that records which fields are read.
@@ -54,23 +54,24 @@ namespace detail {
 // Fills the fields of `verb` from the request in `source`. If that fails, it passes the error to
 // `done` and returns false.
 [[nodiscard]] bool read_arguments(MutableValue verb, FieldSource& source, PrintableDone& done);
-void deliver_answer(Printable answer, const Origin& origin, PrintableDone& done);
+void deliver_answer(Printable answer, const AnswerOrigin& origin, PrintableDone& done);
 
 // Returns a callback that converts a typed response to a Printable and passes it to `done`. To keep
 // the binary small, it is not inlined, so all requests with the same response type share one copy.
 template <class Answer>
 [[gnu::noinline]] OnAnswer<Answer> as_printable(PrintableDone& done) {
-  return [done = std::move(done)](const Result<Answer>& answer, const Origin& origin) mutable {
-    if (answer.ok()) {
-      deliver_answer(Printable(*answer), origin, done);
-    } else {
-      fail_call(done, answer.status(), origin);
-    }
-  };
+  return
+      [done = std::move(done)](const Result<Answer>& answer, const AnswerOrigin& origin) mutable {
+        if (answer.ok()) {
+          deliver_answer(Printable(*answer), origin, done);
+        } else {
+          fail_call(done, answer.status(), origin);
+        }
+      };
 }
 
 template <class M, class V>
-uint64_t call_verb(AnyCalls& api, FieldSource& source, const CallOptions& options,
+uint64_t call_verb(PolledApi& api, FieldSource& source, const CallOptions& options,
                    PrintableDone done) {
   V verb;
   if (!read_arguments(mutable_value_of(verb), source, done)) {
@@ -103,10 +104,10 @@ constexpr bool scopes_live_together() {
 // not available to clients.
 template <class M, class V>
 constexpr VerbInfo verb_info_of() {
-  if constexpr (Declared<V>) {
+  if constexpr (DeclaredVerb<V>) {
     return {.verb = V::kVerb,
             .is_query = ApiOf<M>::template kIsQuery<V>,
-            .may_wait = Waiting<V>,
+            .may_wait = MayBlock<V>,
             .can_be_fenced = ApiOf<M>::template can_be_fenced<V>(),
             .is_ordered_by_scope = scopes_live_together<M>(),
             .call = call_verb<M, V>,
@@ -119,7 +120,7 @@ constexpr VerbInfo verb_info_of() {
 
 template <class M, class... C, class... Q>
 constexpr auto make_verb_table(const std::variant<C...>*, const std::variant<Q...>*) {
-  std::array<VerbInfo, (size_t{Declared<C>} + ...) + (size_t{Declared<Q>} + ...)> table;
+  std::array<VerbInfo, (size_t{DeclaredVerb<C>} + ...) + (size_t{DeclaredVerb<Q>} + ...)> table;
   size_t size = 0;
   for (const VerbInfo& row : {verb_info_of<M, C>()..., verb_info_of<M, Q>()...}) {
     if (!row.verb.name.empty()) {
@@ -142,7 +143,7 @@ template <class M>
 class AnyApi {
  public:
   // Refers to an Api, which must outlive this object.
-  template <std::derived_from<AnyCalls> A>
+  template <std::derived_from<PolledApi> A>
   explicit AnyApi(A& api) : AnyApi(std::shared_ptr<A>(std::shared_ptr<void>(), &api)) {}
   // Creates an Api and owns it.
   template <class M>
@@ -161,7 +162,7 @@ class AnyApi {
     return verb.call(*api_, source, options, std::move(done));
   }
   void give_up(uint64_t call) const { api_->give_up(call); }
-  [[nodiscard]] AnyCalls& calls() const { return *api_; }
+  [[nodiscard]] PolledApi& calls() const { return *api_; }
   // Returns the Api with its concrete type. REQUIRES: M is the state machine of this service.
   template <class M>
   [[nodiscard]] ApiOf<M>& typed() const {
@@ -183,7 +184,7 @@ class AnyApi {
   ServiceId service_;
   ServiceName name_;
   std::span<const VerbInfo> verbs_;
-  std::shared_ptr<AnyCalls> api_;
+  std::shared_ptr<PolledApi> api_;
 };
 
 // Finds the typed Api of the state machine M in the list of all services.

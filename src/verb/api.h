@@ -5,7 +5,7 @@
 //
 //   verb::Api<queue::State> queues(proposer);
 //   queues.call(queue::Extend{.queue = "jobs", .receipts = receipts}, {.caller = caller},
-//               [](const Result<queue::Settled>& answer, const Origin& origin) { ... });
+//               [](const Result<queue::SettleResult>& answer, const AnswerOrigin& origin) { ... });
 //
 // call() checks the caller's rights, the limits of the fields and the fencing token, finds the
 // group, and proposes a command or runs a query. A query reads the local replica directly if its
@@ -40,9 +40,9 @@
 
 namespace quorate::verb {
 
-// AnyCalls: the base class of every service's Api. The owner of an Api must call poll() (see
+// The base class of every service's Api. The owner of an Api must call poll() (see
 // Polled), which drives the retries and timeouts of blocked clients.
-class AnyCalls : public Polled {
+class PolledApi : public Polled {
  public:
   // Cancels the wait of a client that has disconnected. Its `done` is never called.
   virtual void give_up(uint64_t call) = 0;
@@ -53,7 +53,7 @@ class AnyCalls : public Polled {
 
 // ApiBase: the part of Api<M> that depends on neither the machine nor the verb, and is therefore
 // compiled only once.
-class ApiBase : public AnyCalls {
+class ApiBase : public PolledApi {
  public:
   ApiBase(const ApiBase&) = delete;
   ApiBase& operator=(const ApiBase&) = delete;
@@ -137,16 +137,17 @@ class Api : public ApiBase {
   // The state of a request that continues after call() has returned, such as a blocking one. It
   // owns a copy of the command or query, including its strings.
   template <class V>
-  struct Kept;
+  struct RetainedCall;
   template <class V>
-  [[nodiscard]] std::shared_ptr<Kept<V>> keep(const V& verb, const CallOptions& options,
-                                              DoneOf<V> done);
+  [[nodiscard]] std::shared_ptr<RetainedCall<V>> keep(const V& verb, const CallOptions& options,
+                                                      DoneOf<V> done);
   // Builds the Wait (waiters.h) for a call that blocks in `group`. Each attempt is made through
   // `send(verb, options, on_answer)`. If an attempt succeeds after the client has disconnected, the
   // command from the verb's undo() is sent in the same way, to give back what the attempt took. For
   // example, a Consume is undone by a Nack.
   template <class V, class Send>
-  [[nodiscard]] Waiters::Wait wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send send);
+  [[nodiscard]] Waiters::Wait wait_at(GroupId group, std::shared_ptr<RetainedCall<V>> kept,
+                                      Send send);
 
   template <class V>
   static constexpr bool kIsQuery = kIsAlternative<V, typename M::Query>;
@@ -162,7 +163,7 @@ class Api : public ApiBase {
   // Before a request is sent, checks the caller's rights, the fencing token, the node's free memory
   // and the limits of the fields.
   template <class V>
-  [[nodiscard]] Result<Checked<V>> admit(const V& verb, const CallOptions& options) const;
+  [[nodiscard]] Result<Validated<V>> admit(const V& verb, const CallOptions& options) const;
   // Decodes the bytes of an answer. Fails if `status` or the answer is an error, or if the answer
   // is not of the type `Answer`.
   template <class Answer>
@@ -176,19 +177,19 @@ class Api : public ApiBase {
 
  private:
   template <class V>
-  uint64_t route(Checked<V> checked, const CallOptions& options, DoneOf<V> done);
+  uint64_t route(Validated<V> checked, const CallOptions& options, DoneOf<V> done);
   template <class V>
   void propose(const V& verb, const CallOptions& options, DoneOf<V> done);
   template <class V>
   void read(const V& verb, const CallOptions& options, DoneOf<V> done);
   template <class V>
-  struct PagesOf;
+  struct PageCodec;
   template <class V>
   void read_all(const V& verb, const CallOptions& options, DoneOf<V> done);
   template <class V>
-  struct Steps;
+  struct StepwiseCall;
   template <class V>
-  void step(std::shared_ptr<Steps<V>> steps, const CallOptions& options);
+  void step(std::shared_ptr<StepwiseCall<V>> steps, const CallOptions& options);
   template <class V>
   uint64_t wait(const V& verb, const CallOptions& options, DoneOf<V> done);
 
@@ -197,7 +198,7 @@ class Api : public ApiBase {
     if (auto* const fields = std::get_if<Answer>(&said)) {
       return std::move(*fields);
     }
-    if constexpr (Spreading<M>) {
+    if constexpr (IsPartitioned<M>) {
       if (std::holds_alternative<typename M::Misplaced>(said)) {
         return M::Misplaced::refusal();
       }
@@ -232,7 +233,7 @@ class Api : public ApiBase {
 template <class M>
 template <class V>
 uint64_t Api<M>::call(const V& verb, const CallOptions& options, DoneOf<V> done) {
-  const Result<Checked<V>> checked = admit(verb, options);
+  const Result<Validated<V>> checked = admit(verb, options);
   if (!checked.ok()) {
     fail_call(done, checked.status());
     return 0;
@@ -242,24 +243,25 @@ uint64_t Api<M>::call(const V& verb, const CallOptions& options, DoneOf<V> done)
 
 template <class M>
 template <class V>
-uint64_t Api<M>::route(Checked<V> checked, const CallOptions& options, DoneOf<V> done) {
-  if constexpr (Spreading<M>) {
+uint64_t Api<M>::route(Validated<V> checked, const CallOptions& options, DoneOf<V> done) {
+  if constexpr (IsPartitioned<M>) {
     uint64_t waiting = 0;
     if (spread_.try_route(checked, options, done, waiting)) {
       return waiting;
     }
   }
   const V& verb = *checked;
-  if constexpr (Waiting<V>) {
+  if constexpr (MayBlock<V>) {
     return wait(verb, options, std::move(done));
   } else if constexpr (kIsQuery<V>) {
-    if constexpr (Merging<V>) {
+    if constexpr (MergesAnswers<V>) {
       read_all(verb, options, std::move(done));
     } else {
       read(verb, options, std::move(done));
     }
-  } else if constexpr (Stepwise<V>) {
-    step(std::make_shared<Steps<V>>(Steps<V>{OwnedVerb<V>(verb), std::move(done)}), options);
+  } else if constexpr (RunsInSteps<V>) {
+    step(std::make_shared<StepwiseCall<V>>(StepwiseCall<V>{OwnedVerb<V>(verb), std::move(done)}),
+         options);
   } else {
     propose(verb, options, std::move(done));
   }
@@ -268,12 +270,12 @@ uint64_t Api<M>::route(Checked<V> checked, const CallOptions& options, DoneOf<V>
 
 template <class M>
 template <class V>
-Result<Checked<V>> Api<M>::admit(const V& verb, const CallOptions& options) const {
+Result<Validated<V>> Api<M>::admit(const V& verb, const CallOptions& options) const {
   if (options.caller != nullptr) {
     RETURN_IF_ERROR(permit(options.caller, M::kService, verb));
   }
   RETURN_IF_ERROR(admit_options(options, can_be_fenced<V>(), may_grow(verb)));
-  return Checked<V>::of(verb);
+  return Validated<V>::of(verb);
 }
 
 // ---- commands -----------------------------------------------------------------------------------
@@ -293,9 +295,9 @@ void Api<M>::propose(const V& verb, const CallOptions& options, DoneOf<V> done) 
 template <class M>
 template <class Answer>
 Done Api<M>::reader(OnAnswer<Answer>& done) {
-  if constexpr (Spreading<M>) {
+  if constexpr (IsPartitioned<M>) {
     return [this, alive = waiters().alive(), done = std::move(done)](
-               const Status& status, std::string_view answer, const Origin& origin) mutable {
+               const Status& status, std::string_view answer, const AnswerOrigin& origin) mutable {
       if (!status.ok()) {
         return fail_call(done, status, origin);
       }
@@ -307,7 +309,7 @@ Done Api<M>::reader(OnAnswer<Answer>& done) {
     };
   } else {
     return [done = std::move(done)](const Status& status, std::string_view answer,
-                                    const Origin& origin) mutable {
+                                    const AnswerOrigin& origin) mutable {
       done(decoded<Answer>(status, answer), origin);
     };
   }
@@ -359,7 +361,7 @@ void Api<M>::read_from(GroupId group, const V& verb, const CallOptions& options,
 
 template <class M>
 template <class V>
-struct Api<M>::Steps {
+struct Api<M>::StepwiseCall {
   OwnedVerb<V> verb;
   DoneOf<V> done;
   typename V::Answer total = {};
@@ -371,11 +373,11 @@ struct Api<M>::Steps {
 // instead of starting a new one that would also cover data added in the meantime.
 template <class M>
 template <class V>
-void Api<M>::step(std::shared_ptr<Steps<V>> steps, const CallOptions& options) {
+void Api<M>::step(std::shared_ptr<StepwiseCall<V>> steps, const CallOptions& options) {
   const Duration timeout = options.timeout;
   propose(*steps->verb, {.timeout = timeout, .key = options.key},
           [this, steps, timeout, alive = waiters().alive()](
-              const Result<typename V::Answer>& answer, const Origin& origin) {
+              const Result<typename V::Answer>& answer, const AnswerOrigin& origin) {
             if (!alive) {
               return;
             }
@@ -400,7 +402,7 @@ template <class V>
 
 template <class M>
 template <class V>
-struct Api<M>::Kept {
+struct Api<M>::RetainedCall {
   OwnedVerb<V> verb;
   // Owns the bytes of options.fence.lock.
   std::string lock;
@@ -411,17 +413,17 @@ struct Api<M>::Kept {
 
 template <class M>
 template <class V>
-std::shared_ptr<typename Api<M>::template Kept<V>> Api<M>::keep(const V& verb,
-                                                                const CallOptions& options,
-                                                                DoneOf<V> done) {
-  const auto kept = std::make_shared<Kept<V>>(
-      Kept<V>{OwnedVerb<V>(verb), std::string(options.fence.lock), options, std::move(done)});
+std::shared_ptr<typename Api<M>::template RetainedCall<V>> Api<M>::keep(const V& verb,
+                                                                        const CallOptions& options,
+                                                                        DoneOf<V> done) {
+  const auto kept = std::make_shared<RetainedCall<V>>(RetainedCall<V>{
+      OwnedVerb<V>(verb), std::string(options.fence.lock), options, std::move(done)});
   kept->options.fence.lock = kept->lock;
   // A blocking call is repeated until it has a result, so it must not have an idempotency key:
   // every repetition would get the stored, empty answer of the first attempt. The pointer to the
   // caller is cleared because it may dangle before the call ends. The caller's rights have already
   // been checked.
-  kept->options.key = Waiting<V> && options.until != Instant() ? CommandKey() : options.key;
+  kept->options.key = MayBlock<V> && options.until != Instant() ? CommandKey() : options.key;
   kept->options.caller = nullptr;
   kept->options.kept_user = options.user();
   return kept;
@@ -446,35 +448,36 @@ uint64_t Api<M>::wait(const V& verb, const CallOptions& options, DoneOf<V> done)
 
 template <class M>
 template <class V, class Send>
-Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send send) {
+Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<RetainedCall<V>> kept, Send send) {
   const auto heard = [this, kept, send, alive = waiters().alive()](
                          uint64_t id, const Result<typename V::Answer>& answer,
-                         const Origin& origin) {
+                         const AnswerOrigin& origin) {
     if (!alive) {
       return;
     }
-    if constexpr (Spreading<M>) {
+    if constexpr (IsPartitioned<M>) {
       if (!answer.ok() && spread_.change(id, kept)) {
         return;
       }
     }
     const bool is_empty = answer.ok() && V::is_empty(*answer);
-    const bool has_failed = !answer.ok() && row_of(answer.status().code()).retry != Retry::kNo;
+    const bool has_failed =
+        !answer.ok() && row_of(answer.status().code()).retry != RetrySafety::kNo;
     Waiters::Outcome outcome = Waiters::Outcome::kServed;
     if (is_empty) {
       outcome = Waiters::Outcome::kEmpty;
     } else if (has_failed) {
       outcome = Waiters::Outcome::kFailed;
     }
-    const Waiters::Next next = waiters().end_attempt(id, outcome, origin.index);
-    if (next == Waiters::Next::kAnswer) {
+    const Waiters::NextAction next = waiters().end_attempt(id, outcome, origin.index);
+    if (next == Waiters::NextAction::kAnswer) {
       kept->done(answer, origin);
     }
-    if constexpr (Undoing<V>) {
-      if (next == Waiters::Next::kUndo && answer.ok() && !is_empty) {
+    if constexpr (HasUndo<V>) {
+      if (next == Waiters::NextAction::kUndo && answer.ok() && !is_empty) {
         send(kept->verb->undo(*answer),
              CallOptions{.fence = kept->options.fence, .is_internal = true},
-             [](const auto&, const Origin&) {});
+             [](const auto&, const AnswerOrigin&) {});
       }
     }
   };
@@ -490,11 +493,12 @@ Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send
       .attempt =
           [kept, heard, send](uint64_t id) {
             send(*kept->verb, kept->options,
-                 [heard, id](const Result<typename V::Answer>& answer, const Origin& origin) {
+                 [heard, id](const Result<typename V::Answer>& answer, const AnswerOrigin& origin) {
                    heard(id, answer, origin);
                  });
           },
-      .expire = [kept] { kept->done(Result<typename V::Answer>(typename V::Answer()), Origin{}); }};
+      .expire =
+          [kept] { kept->done(Result<typename V::Answer>(typename V::Answer()), AnswerOrigin{}); }};
 }
 
 // ---- all groups ---------------------------------------------------------------------------------
@@ -503,7 +507,7 @@ Waiters::Wait Api<M>::wait_at(GroupId group, std::shared_ptr<Kept<V>> kept, Send
 // tells gather_pages() how to decode these pages, merge them and encode the result.
 template <class M>
 template <class V>
-struct Api<M>::PagesOf {
+struct Api<M>::PageCodec {
   using Page = typename V::Answer;
   void decode(const std::string& bytes, Page& page, Status& failure) const {
     Result<Page> answer = decoded<Page>({}, bytes);
@@ -524,18 +528,18 @@ struct Api<M>::PagesOf {
 template <class M>
 template <class V>
 void Api<M>::read_all(const V& verb, const CallOptions& options, DoneOf<V> done) {
-  const auto all = std::make_shared<Gathered>(proposer().groups());
+  const auto all = std::make_shared<GatheredAnswers>(proposer().groups());
   auto answer = [done = std::move(done)](const Status& failure, const typename V::Answer& whole,
-                                         const Origin& origin) mutable {
+                                         const AnswerOrigin& origin) mutable {
     done(failure.ok() ? Result<typename V::Answer>(whole) : Result<typename V::Answer>(failure),
          origin);
   };
-  gather_pages(PagesOf<V>{std::make_shared<const OwnedVerb<V>>(verb)}, std::move(answer), *all);
+  gather_pages(PageCodec<V>{std::make_shared<const OwnedVerb<V>>(verb)}, std::move(answer), *all);
   send_to_all(encodable<typename M::Query>(verb), options, all);
 }
 
 // Selects the Api class of a state machine: M::Api if the machine declares one, and otherwise
-// Api<M>. A custom M::Api derives either from Api<M> (the lock service) or directly from AnyCalls
+// Api<M>. A custom M::Api derives either from Api<M> (the lock service) or directly from PolledApi
 // (the cache).
 template <class M>
 struct ApiChoice {

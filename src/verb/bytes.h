@@ -190,7 +190,7 @@ class RecordToBytes {
  public:
   template <class Record>
   RecordToBytes(const Record& record, std::string& out) : to_(out) {
-    Appended appended;
+    AppendedFields appended;
     Record::fields(record, appended);
     left_ = appended.used;
   }
@@ -207,7 +207,7 @@ class RecordToBytes {
   }
 
  private:
-  struct Appended {
+  struct AppendedFields {
     template <class T>
     [[gnu::always_inline]] void operator()(std::string_view, const T& value,
                                            const Rule& rule = kAnyValue) {

@@ -171,18 +171,21 @@ TEST(verb_records, truncated_and_noncanonical_records_are_detected) {
 TEST(verb_check, an_error_names_the_field_and_its_allowed_values) {
   const struct {
     Rule rule;
-    Measure measure;
+    LimitUnit measure;
     uint64_t value;
     std::string_view text;
   } kRows[] = {
-      {{.min = 1, .max = 9}, Measure::kNumber, 0, "'x' must be from 1 to 9"},
-      {{.min = 2}, Measure::kNumber, 0, "'x' must be at least 2"},
-      {{.min = 1'500, .max = 7'200'000}, Measure::kMillis, 1, "'x' must be from 1500ms to 2h"},
-      {{.max = 60'000, .or_zero = true}, Measure::kMillis, 70'000, "'x' must be at most 1m, or 0"},
-      {{.min = 1}, Measure::kBytes, 0, "'x' must not be empty"},
-      {{.min = 4}, Measure::kBytes, 1, "'x' must have at least 4 bytes"},
-      {{.max = 2'048}, Measure::kBytes, 5'000, "'x' must have at most 2 KiB"},
-      {{.max = 1}, Measure::kItems, 2, "'x' must have at most 1 item"},
+      {{.min = 1, .max = 9}, LimitUnit::kNumber, 0, "'x' must be from 1 to 9"},
+      {{.min = 2}, LimitUnit::kNumber, 0, "'x' must be at least 2"},
+      {{.min = 1'500, .max = 7'200'000}, LimitUnit::kMillis, 1, "'x' must be from 1500ms to 2h"},
+      {{.max = 60'000, .or_zero = true},
+       LimitUnit::kMillis,
+       70'000,
+       "'x' must be at most 1m, or 0"},
+      {{.min = 1}, LimitUnit::kBytes, 0, "'x' must not be empty"},
+      {{.min = 4}, LimitUnit::kBytes, 1, "'x' must have at least 4 bytes"},
+      {{.max = 2'048}, LimitUnit::kBytes, 5'000, "'x' must have at most 2 KiB"},
+      {{.max = 1}, LimitUnit::kItems, 2, "'x' must have at most 1 item"},
   };
   for (const auto& row : kRows) {
     EXPECT_EQ(refusal_of("x", row.value, row.rule, row.measure).message(), row.text);

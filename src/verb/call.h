@@ -56,7 +56,7 @@ struct CallOptions {
 // The callback of a call. Its type depends only on the type of the answer and not on the caller's
 // lambda, so the code for each verb is instantiated only once.
 template <class Answer>
-using OnAnswer = UniqueFunction<void(const Result<Answer>&, const Origin&)>;
+using OnAnswer = UniqueFunction<void(const Result<Answer>&, const AnswerOrigin&)>;
 template <class V>
 using DoneOf = OnAnswer<typename V::Answer>;
 
@@ -64,7 +64,7 @@ using DoneOf = OnAnswer<typename V::Answer>;
 // error paths.
 template <class Answer>
 [[gnu::noinline]] void fail_call(OnAnswer<Answer>& done, const Status& error,
-                                 const Origin& origin = {}) {
+                                 const AnswerOrigin& origin = {}) {
   done(Result<Answer>(error), origin);
 }
 
@@ -78,19 +78,19 @@ template <class V>
 }
 
 template <class V>
-concept Stepwise = requires(V& verb, const typename V::Answer& step, typename V::Answer& total) {
+concept RunsInSteps = requires(V& verb, const typename V::Answer& step, typename V::Answer& total) {
   { verb.advance(step, total) } -> std::same_as<bool>;
 };
 template <class V>
-concept Merging = requires(const V& verb, const std::vector<typename V::Answer>& answers) {
+concept MergesAnswers = requires(const V& verb, const std::vector<typename V::Answer>& answers) {
   { verb.merge(answers) } -> std::same_as<typename V::Answer>;
 };
 template <class V>
-concept Waiting = requires(const typename V::Answer& answer) {
+concept MayBlock = requires(const typename V::Answer& answer) {
   { V::is_empty(answer) } -> std::same_as<bool>;
 };
 template <class V>
-concept Undoing = requires(const V& verb, const typename V::Answer& answer) {
+concept HasUndo = requires(const V& verb, const typename V::Answer& answer) {
   verb.undo(answer);
 };
 
@@ -98,7 +98,7 @@ concept Undoing = requires(const V& verb, const typename V::Answer& answer) {
 // then routes the calls for such objects. If a request reaches the wrong group, that group answers
 // with M::Misplaced.
 template <class M>
-concept Spreading = requires {
+concept IsPartitioned = requires {
   typename M::Misplaced;
 };
 
@@ -106,7 +106,7 @@ template <class M, class Api>
 struct SpreadOf {
   SpreadOf(Api&, Proposer&) {}
 };
-template <Spreading M, class Api>
+template <IsPartitioned M, class Api>
 struct SpreadOf<M, Api> : M::template Spread<Api> {
   using Base = typename M::template Spread<Api>;
   using Base::Base;

@@ -7,18 +7,19 @@
 namespace quorate::verb {
 namespace {
 
-struct Unit {
+struct DisplayUnit {
   uint64_t size;
   std::string_view name;
 };
-constexpr std::array<Unit, 5> kSpans = {
+constexpr std::array<DisplayUnit, 5> kSpans = {
     {{86'400'000, "d"}, {3'600'000, "h"}, {60'000, "m"}, {1'000, "s"}, {1, "ms"}}};
-constexpr std::array<Unit, 3> kSizes = {{{1u << 20, " MiB"}, {1u << 10, " KiB"}, {1, " bytes"}}};
+constexpr std::array<DisplayUnit, 3> kSizes = {
+    {{1u << 20, " MiB"}, {1u << 10, " KiB"}, {1, " bytes"}}};
 
 // Formats the value in the largest unit that needs no fraction.
 template <size_t kCount>
-std::string in_units(uint64_t value, const std::array<Unit, kCount>& units) {
-  for (const Unit& unit : units) {
+std::string in_units(uint64_t value, const std::array<DisplayUnit, kCount>& units) {
+  for (const DisplayUnit& unit : units) {
     if (value >= unit.size && value % unit.size == 0) {
       return std::to_string(value / unit.size) + std::string(unit.name);
     }
@@ -26,18 +27,18 @@ std::string in_units(uint64_t value, const std::array<Unit, kCount>& units) {
   return std::to_string(value) + std::string(units.back().name);
 }
 
-std::string shown_amount(uint64_t value, Measure measure) {
+std::string shown_amount(uint64_t value, LimitUnit measure) {
   switch (measure) {
-    case Measure::kNumber: return std::to_string(value);
-    case Measure::kBytes: return in_units(value, kSizes);
-    case Measure::kItems: return std::to_string(value) + (value == 1 ? " item" : " items");
-    case Measure::kMillis: return in_units(value, kSpans);
+    case LimitUnit::kNumber: return std::to_string(value);
+    case LimitUnit::kBytes: return in_units(value, kSizes);
+    case LimitUnit::kItems: return std::to_string(value) + (value == 1 ? " item" : " items");
+    case LimitUnit::kMillis: return in_units(value, kSpans);
   }
   return {};
 }
 
 // Finds the first field that violates its rule, and builds the error message. This class must
-// accept exactly the same values as the fast check, Fits in check.h.
+// accept exactly the same values as the fast check, LimitChecker in check.h.
 class Validator final : public ConstVisitor {
  public:
   void visit(std::string_view name, ConstValue value, const Rule& rule) override {
@@ -54,7 +55,7 @@ class Validator final : public ConstVisitor {
   void check_struct(ConstValue value);
   void check_list(ConstItems items, const Rule& rule);
   template <class T>
-  void check_size(const T& value, const Rule& rule, Measure measure) {
+  void check_size(const T& value, const Rule& rule, LimitUnit measure) {
     if (!is_within(value, rule)) {
       status_ = refusal_of(path_, size_of(value), rule, measure);
     }
@@ -73,10 +74,10 @@ void Validator::check_value(ConstValue value, const Rule& rule) {
     return check_struct(value);
   }
   switch (type.kind) {
-    case ValueKind::kText: return check_size(value.as<std::string_view>(), rule, Measure::kBytes);
-    case ValueKind::kNumber: return check_size(value.number(), rule, Measure::kNumber);
-    case ValueKind::kSigned: return check_size(value.as<int64_t>(), rule, Measure::kNumber);
-    case ValueKind::kDuration: return check_size(value.as<Duration>(), rule, Measure::kMillis);
+    case ValueKind::kText: return check_size(value.as<std::string_view>(), rule, LimitUnit::kBytes);
+    case ValueKind::kNumber: return check_size(value.number(), rule, LimitUnit::kNumber);
+    case ValueKind::kSigned: return check_size(value.as<int64_t>(), rule, LimitUnit::kNumber);
+    case ValueKind::kDuration: return check_size(value.as<Duration>(), rule, LimitUnit::kMillis);
     case ValueKind::kList:
     case ValueKind::kPairs: return check_list(type.items(value.address), rule);
     case ValueKind::kVariant: return check_value(type.items(value.address).first, kAnyValue);
@@ -101,7 +102,7 @@ void Validator::check_struct(ConstValue value) {
 }
 
 void Validator::check_list(ConstItems items, const Rule& rule) {
-  check_size(uint64_t{items.size}, rule, Measure::kItems);
+  check_size(uint64_t{items.size}, rule, LimitUnit::kItems);
   const size_t outer = path_.size();
   for (size_t at = 0; at < items.size && status_.ok(); ++at) {
     path_.append("[").append(std::to_string(at)).append("]");
@@ -120,8 +121,8 @@ bool is_same_word(std::string_view left, std::string_view right) {
                     [lower](char one, char other) { return lower(one) == lower(other); });
 }
 
-Status refusal_of(std::string_view field, uint64_t value, const Rule& rule, Measure measure) {
-  const bool has_size = measure == Measure::kBytes || measure == Measure::kItems;
+Status refusal_of(std::string_view field, uint64_t value, const Rule& rule, LimitUnit measure) {
+  const bool has_size = measure == LimitUnit::kBytes || measure == LimitUnit::kItems;
   const std::string must = "'" + std::string(field) + "' must ";
   if (has_size) {
     if (value > rule.max) {
@@ -131,12 +132,13 @@ Status refusal_of(std::string_view field, uint64_t value, const Rule& rule, Meas
                   must + (rule.min == 1 ? "not be empty"
                                         : "have at least " + shown_amount(rule.min, measure)));
   }
-  const uint64_t max =
-      measure == Measure::kMillis ? std::min<uint64_t>(rule.max, limits::kTtlMillisMax) : rule.max;
+  const uint64_t max = measure == LimitUnit::kMillis
+                           ? std::min<uint64_t>(rule.max, limits::kTtlMillisMax)
+                           : rule.max;
   std::string range;
   if (max == UINT64_MAX) {
     range = "at least " + shown_amount(rule.min, measure);
-  } else if (rule.min == 0 && measure == Measure::kMillis) {
+  } else if (rule.min == 0 && measure == LimitUnit::kMillis) {
     range = "at most " + shown_amount(max, measure);
   } else {
     range = "from " + shown_amount(rule.min, measure) + " to " + shown_amount(max, measure);

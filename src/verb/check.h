@@ -22,11 +22,11 @@
 namespace quorate::verb {
 
 // The unit of Rule::min and Rule::max.
-enum class Measure : uint8_t { kNumber, kBytes, kItems, kMillis };
+enum class LimitUnit : uint8_t { kNumber, kBytes, kItems, kMillis };
 
 // Returns the error for a value outside its rule, such as "'priority' must be from 0 to 9".
 [[nodiscard]] Status refusal_of(std::string_view field, uint64_t value, const Rule& rule,
-                                Measure measure);
+                                LimitUnit measure);
 
 // Compares two strings, ignoring the case of ASCII letters.
 [[nodiscard]] bool is_same_word(std::string_view left, std::string_view right);
@@ -69,7 +69,7 @@ template <class T>
 
 // The first, fast pass of check(): a visitor that only finds out whether all fields are within
 // their limits.
-class Fits {
+class LimitChecker {
  public:
   template <class T>
   [[gnu::always_inline]] void operator()(std::string_view, const T& value,
@@ -93,8 +93,8 @@ class Fits {
       return true;
     } else if constexpr (kIsVariant<T>) {
       return std::visit([](const auto& chosen) { return fits(chosen, kAnyValue); }, value);
-    } else if constexpr (requires(Fits & io) { T::fields(value, io); }) {
-      Fits inner;
+    } else if constexpr (requires(LimitChecker & io) { T::fields(value, io); }) {
+      LimitChecker inner;
       T::fields(value, inner);
       if constexpr (HasError<T>) {
         return inner.ok && value.error().code == Code::kOk;
@@ -109,38 +109,38 @@ class Fits {
 };
 
 // The second, slow pass of check(): returns an error that describes the first field that violates
-// its rule. REQUIRES: Fits has found a violation.
+// its rule. REQUIRES: LimitChecker has found a violation.
 [[nodiscard]] Status explain_violation(ConstValue verb);
-// Returns true if the value satisfies the rule, like Fits::fits(), but for a value whose type is
-// only known at run time.
+// Returns true if the value satisfies the rule, like LimitChecker::fits(), but for a value whose
+// type is only known at run time.
 [[nodiscard]] bool is_valid(ConstValue value, const Rule& rule);
 
 // Validates the fields of a command or query. T may also be a variant of commands or queries.
 template <class T>
 [[nodiscard]] Status check(const T& verb) {
-  if (Fits::fits(verb, kAnyValue)) [[likely]] {
+  if (LimitChecker::fits(verb, kAnyValue)) [[likely]] {
     return Status::success();
   }
   return explain_violation(const_value_of(verb));
 }
 
-// Checked: a reference to a verb that has passed check(). Only of() creates one. Code that routes a
+// A reference to a verb that has passed check(). Only of() creates one. Code that routes a
 // request takes this type, so it cannot run before the check.
 template <class V>
-class Checked {
+class Validated {
  public:
   // Validates the command or query `verb`, which must outlive the result.
-  [[nodiscard]] static Result<Checked> of(const V& verb) {
+  [[nodiscard]] static Result<Validated> of(const V& verb) {
     RETURN_IF_ERROR(check(verb));
-    return Checked(verb);
+    return Validated(verb);
   }
-  static Result<Checked> of(const V&&) = delete;
+  static Result<Validated> of(const V&&) = delete;
 
   const V& operator*() const { return *verb_; }
   const V* operator->() const { return verb_; }
 
  private:
-  explicit Checked(const V& verb) : verb_(&verb) {}
+  explicit Validated(const V& verb) : verb_(&verb) {}
 
   const V* verb_;
 };

@@ -21,14 +21,14 @@ namespace quorate::verb {
 // ---- a field missing from fields() would be lost silently ---------------------------------------
 
 // Converts to any type, so that aggregate initialization can count the fields of a struct.
-struct Anything {
+struct ConvertsToAny {
   template <class T>
   operator T() const;
 };
 
 template <class T, size_t... kAt>
 constexpr bool is_made_of(std::index_sequence<kAt...>) {
-  return requires { T{(static_cast<void>(kAt), Anything())...}; };
+  return requires { T{(static_cast<void>(kAt), ConvertsToAny())...}; };
 }
 
 template <class T, size_t kCount = 24>
@@ -128,16 +128,16 @@ void expect_verbs_to_come_back(const std::vector<Variant>& verbs) {
 }
 
 template <class Variant>
-struct Golden {
+struct GoldenEncoding {
   Variant verb;
   std::string_view bytes;  // in hex
 };
 
 // Checks that each verb encodes to its golden bytes, which old logs contain, and decodes from them.
 template <class Variant>
-void expect_golden(const std::vector<Golden<Variant>>& all) {
+void expect_golden(const std::vector<GoldenEncoding<Variant>>& all) {
   std::vector<bool> seen(std::variant_size_v<Variant>);
-  for (const Golden<Variant>& golden : all) {
+  for (const GoldenEncoding<Variant>& golden : all) {
     seen[golden.verb.index()] = true;
     EXPECT_EQ(hex(verb_bytes(golden.verb)), golden.bytes) << golden.verb.index();
     expect_verbs_to_come_back<Variant>({golden.verb});

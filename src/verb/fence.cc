@@ -32,7 +32,7 @@ std::string mark_name(const Fence& fence) {
   return name;
 }
 
-std::string encode_mark(const FenceMark& mark) {
+std::string encode_mark(const FenceWatermark& mark) {
   std::string bytes;
   Writer writer(bytes);
   writer.id(mark.greatest);
@@ -40,21 +40,21 @@ std::string encode_mark(const FenceMark& mark) {
   return bytes;
 }
 
-bool parse_mark(std::string_view record, FenceMark& mark) {
+bool parse_mark(std::string_view record, FenceWatermark& mark) {
   Reader reader(record);
   mark.greatest = reader.id<Token>();
   mark.end = reader.stamp();
   return reader.done() && !mark.greatest.none();
 }
 
-FenceMark mark_of(std::string_view record) {
-  FenceMark mark;
+FenceWatermark mark_of(std::string_view record) {
+  FenceWatermark mark;
   const bool is_mark = parse_mark(record, mark);
   ASSERT(is_mark);
   return mark;
 }
 
-Result<FenceMark> pass(const Fence& fence, const FenceMark& before, Stamp at) {
+Result<FenceWatermark> pass(const Fence& fence, const FenceWatermark& before, Stamp at) {
   const bool is_kept = !before.greatest.none() && before.end > at;
   if (is_kept && fence.token < before.greatest && !MUTANT(fences_are_ignored)) {
     return Status(Code::kPreconditionFailed,
@@ -67,7 +67,7 @@ Result<FenceMark> pass(const Fence& fence, const FenceMark& before, Stamp at) {
   if (is_kept && fence.token == before.greatest && end - before.end < kEndStep) {
     return before;
   }
-  return FenceMark{fence.token, is_kept ? std::max(before.end, end) : end};
+  return FenceWatermark{fence.token, is_kept ? std::max(before.end, end) : end};
 }
 
 }  // namespace quorate::verb

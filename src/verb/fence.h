@@ -31,7 +31,7 @@
 namespace quorate::verb {
 
 // Identifies a lock domain: a set of locks that are all stored in one group.
-using DomainId = Strong<struct DomainTag, uint32_t>;
+using DomainId = StrongInteger<struct DomainTag, uint32_t>;
 
 inline constexpr Rule kFenceLock = {
     .min = 1, .max = limits::kLockNameBytesMax, .text = "The lock that guards the write."};
@@ -57,26 +57,27 @@ struct Fence {
 // forgotten.
 inline constexpr Duration kFenceKept = Duration::seconds(int64_t{7} * 24 * 3'600);
 
-// FenceMark: the largest fencing token that a group has seen for one lock. It expires at `end`, so
+// The largest fencing token that a group has seen for one lock. It expires at `end`, so
 // that locks that are no longer used take no space.
-struct FenceMark {
+struct FenceWatermark {
   Token greatest = {};
   Stamp end = {};
-  bool operator==(const FenceMark&) const = default;
+  bool operator==(const FenceWatermark&) const = default;
 };
 
 [[nodiscard]] std::string mark_name(const Fence& fence);
-[[nodiscard]] std::string encode_mark(const FenceMark& mark);
-// Parses a FenceMark from untrusted bytes. Returns false if they are malformed.
-[[nodiscard]] bool parse_mark(std::string_view record, FenceMark& mark);
+[[nodiscard]] std::string encode_mark(const FenceWatermark& mark);
+// Parses a FenceWatermark from untrusted bytes. Returns false if they are malformed.
+[[nodiscard]] bool parse_mark(std::string_view record, FenceWatermark& mark);
 
 // REQUIRES: `record` was made by encode_mark().
-[[nodiscard]] FenceMark mark_of(std::string_view record);
+[[nodiscard]] FenceWatermark mark_of(std::string_view record);
 
 // Checks a write's fencing token against `before`, the record of the largest token seen so far.
 // Fails with kPreconditionFailed if `before` has a larger token and has not expired. Otherwise
 // returns the updated record, which often equals `before`. If there is no record yet, pass one with
 // token zero.
-[[nodiscard]] Result<FenceMark> pass(const Fence& fence, const FenceMark& before, Stamp at);
+[[nodiscard]] Result<FenceWatermark> pass(const Fence& fence, const FenceWatermark& before,
+                                          Stamp at);
 
 }  // namespace quorate::verb

@@ -18,13 +18,13 @@ constexpr Duration kWeek = kFenceKept;
 Fence with(uint64_t token) { return {DomainId(), "report", Token(token)}; }
 
 TEST(fence, a_token_older_than_the_highest_seen_is_refused) {
-  const FenceMark mark{Token(7), kNow + kWeek};
+  const FenceWatermark mark{Token(7), kNow + kWeek};
   const struct {
     const char* what;
     uint64_t token;
-    FenceMark before;
+    FenceWatermark before;
     bool passes;
-    FenceMark after;
+    FenceWatermark after;
   } kRows[] = {
       {"the first", 5, {}, true, {Token(5), kNow + kWeek}},
       {"an older one", 6, mark, false, {}},
@@ -40,7 +40,7 @@ TEST(fence, a_token_older_than_the_highest_seen_is_refused) {
        {Token(8), kNow + kWeek * 2}},
   };
   for (const auto& row : kRows) {
-    const Result<FenceMark> after = pass(with(row.token), row.before, kNow);
+    const Result<FenceWatermark> after = pass(with(row.token), row.before, kNow);
     ASSERT_EQ(after.ok(), row.passes) << row.what;
     if (row.passes) {
       EXPECT_EQ(*after, row.after) << row.what;
@@ -76,9 +76,9 @@ TEST(fence, round_trips_and_truncation_is_detected) {
   EXPECT_TRUE(read_value(bytes, back));
   EXPECT_EQ(back, fence);
 
-  const FenceMark mark{Token(300), kNow};
+  const FenceWatermark mark{Token(300), kNow};
   const std::string record = encode_mark(mark);
-  FenceMark parsed;
+  FenceWatermark parsed;
   ASSERT_TRUE(parse_mark(record, parsed));
   EXPECT_EQ(parsed, mark);
   for (size_t cut = 0; cut < record.size(); ++cut) {

@@ -98,8 +98,8 @@ class FieldSink {
   [[nodiscard]] virtual bool is_example() const { return false; }
 };
 
-// QuietSink: ignores all fields. It is the base of sinks that need only a few fields of an answer.
-class QuietSink : public FieldSink {
+// Ignores all fields. It is the base of sinks that need only a few fields of an answer.
+class NullFieldSink : public FieldSink {
  public:
   void text(const Field&, std::string_view) override {}
   void number(const Field&, uint64_t) override {}

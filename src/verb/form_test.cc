@@ -107,7 +107,7 @@ Result<Order> read_order(MapSource::Values values) {
   return order;
 }
 
-class TextSink final : public QuietSink {
+class TextSink final : public NullFieldSink {
  public:
   explicit TextSink(bool is_example) : is_example_(is_example) {}
 

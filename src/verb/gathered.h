@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Gathered: the answers of several groups to one query.
+// GatheredAnswers: the answers of several groups to one query.
 //
 // Each answer must be kept until the last one has arrived. Its encoded bytes are stored, because a
 // decoded answer only holds views into those bytes. There may be thousands of groups, so to limit
@@ -20,27 +20,27 @@ namespace quorate::verb {
 
 inline constexpr size_t kGatheredBytesMax = 2 * limits::kRequestBytesMax;
 
-struct Gathered {
-  explicit Gathered(size_t groups) : left(groups), answers(groups) {}
+struct GatheredAnswers {
+  explicit GatheredAnswers(size_t groups) : left(groups), answers(groups) {}
   // The number of groups that have not answered yet.
   size_t left;
   Status failure;
-  Origin origin;  // after a failure, that of the group that has failed
+  AnswerOrigin origin;  // after a failure, that of the group that has failed
   // The encoded answer of each group; empty if it has not arrived, or was merged into another
   // answer.
   std::vector<std::string> answers;
   size_t bytes = 0;
   // Called to save memory when `bytes`, the total size of `answers`, exceeds kGatheredBytesMax.
   // Merges the answers that have arrived into one, and updates `bytes`.
-  UniqueFunction<void(Gathered&)> merge;
-  UniqueFunction<void(Gathered&)> finish;
+  UniqueFunction<void(GatheredAnswers&)> merge;
+  UniqueFunction<void(GatheredAnswers&)> finish;
 };
 
-using Gather = std::shared_ptr<Gathered>;
+using Gather = std::shared_ptr<GatheredAnswers>;
 
 // Merges the metadata of one group's answer (`part`) into the metadata of the combined answer
 // (`whole`). The combined answer is as stale as its stalest part.
-inline void merge_origin(const Origin& part, Origin& whole) {
+inline void merge_origin(const AnswerOrigin& part, AnswerOrigin& whole) {
   whole.group = part.group;
   whole.index = part.index;
   whole.node = part.node;
@@ -51,8 +51,8 @@ inline void merge_origin(const Origin& part, Origin& whole) {
 // group. `pages` must provide the type Page and the methods decode(bytes, page, failure),
 // merge(pages) and encode(page, bytes). `done` gets the merged page once all groups have answered.
 template <class Pages, class Done>
-void gather_pages(Pages pages, Done done, Gathered& all) {
-  const auto merged = [pages](Gathered& it) {
+void gather_pages(Pages pages, Done done, GatheredAnswers& all) {
+  const auto merged = [pages](GatheredAnswers& it) {
     std::vector<typename Pages::Page> parts;
     for (const std::string& answer : it.answers) {
       if (!answer.empty() && it.failure.ok()) {
@@ -61,7 +61,7 @@ void gather_pages(Pages pages, Done done, Gathered& all) {
     }
     return it.failure.ok() ? pages.merge(std::move(parts)) : typename Pages::Page{};
   };
-  all.merge = [merged, pages](Gathered& it) {
+  all.merge = [merged, pages](GatheredAnswers& it) {
     std::string whole;
     pages.encode(merged(it), whole);
     const auto is_there = [](const std::string& answer) { return !answer.empty(); };
@@ -71,7 +71,7 @@ void gather_pages(Pages pages, Done done, Gathered& all) {
     it.bytes = whole.size();
     *first = std::move(whole);
   };
-  all.finish = [merged, done = std::move(done)](Gathered& it) mutable {
+  all.finish = [merged, done = std::move(done)](GatheredAnswers& it) mutable {
     const typename Pages::Page whole = merged(it);
     done(it.failure, whole, it.origin);
   };
@@ -80,24 +80,24 @@ void gather_pages(Pages pages, Done done, Gathered& all) {
 // Sends the query to one group, and stores its answer in all->answers[at]. The last answer to
 // arrive calls all->finish.
 inline void gather(Proposer& proposer, const Query& query, const Gather& all, size_t at) {
-  proposer.query(query,
-                 [all, at](const Status& status, std::string_view answer, const Origin& origin) {
-                   if (!status.ok()) {
-                     all->failure = status;
-                     all->origin = origin;
-                   }
-                   if (all->failure.ok()) {
-                     merge_origin(origin, all->origin);
-                     all->answers[at] = answer;
-                     all->bytes += answer.size();
-                   }
-                   if (all->bytes > kGatheredBytesMax && all->merge) {
-                     all->merge(*all);
-                   }
-                   if (--all->left == 0) {
-                     all->finish(*all);
-                   }
-                 });
+  proposer.query(
+      query, [all, at](const Status& status, std::string_view answer, const AnswerOrigin& origin) {
+        if (!status.ok()) {
+          all->failure = status;
+          all->origin = origin;
+        }
+        if (all->failure.ok()) {
+          merge_origin(origin, all->origin);
+          all->answers[at] = answer;
+          all->bytes += answer.size();
+        }
+        if (all->bytes > kGatheredBytesMax && all->merge) {
+          all->merge(*all);
+        }
+        if (--all->left == 0) {
+          all->finish(*all);
+        }
+      });
 }
 
 }  // namespace quorate::verb

@@ -33,7 +33,7 @@ inline Duration duration_of(const testing::Line& line, std::string_view option,
 }
 
 template <class State>
-class MachineScript : public testing::Script, public Heard {
+class MachineScript : public testing::Script, public HeartbeatView {
  public:
   std::string run(const testing::Line& line) final {
     if (line.verb == "advance") {
@@ -69,12 +69,12 @@ class MachineScript : public testing::Script, public Heard {
     machine_->query(bytes, now_, answer_);
     return read_answer<Answer>(answer_);
   }
-  // Applies due commands as the leader does. Their answers have the type Ran.
+  // Applies due commands as the leader does. Their answers have the type RunDueResult.
   template <class Ran>
   std::string run_due() {
     uint64_t count = 0;
     while (machine_->next_due() <= now_) {
-      const DueStep step = machine_->due_step(now_, *this);
+      const ExpiryStep step = machine_->due_step(now_, *this);
       if (step.command.empty()) {
         return std::to_string(count) + " due, the others were heard";
       }
@@ -83,14 +83,14 @@ class MachineScript : public testing::Script, public Heard {
     return std::to_string(count) + " due";
   }
 
-  [[nodiscard]] const Hosted& machine() const { return *machine_; }
+  [[nodiscard]] const AnyMachine& machine() const { return *machine_; }
   [[nodiscard]] Stamp now() const { return now_; }
 
  private:
-  static std::unique_ptr<Hosted> make() { return host<State>(); }
+  static std::unique_ptr<AnyMachine> make() { return host<State>(); }
   Answer apply_bytes(const std::string& bytes) {
     ++index_;
-    EXPECT_TRUE(apply_with_twin(*machine_, *make(), [&](Hosted& replica) {
+    EXPECT_TRUE(apply_with_twin(*machine_, *make(), [&](AnyMachine& replica) {
       answer_.clear();
       return replica.apply(bytes, {now_, index_}, &answer_);
     }));
@@ -102,7 +102,7 @@ class MachineScript : public testing::Script, public Heard {
     return found == heard_.end() ? Duration::seconds(3'600) : now_ - found->second;
   }
 
-  std::unique_ptr<Hosted> machine_ = make();
+  std::unique_ptr<AnyMachine> machine_ = make();
   std::map<std::string, Stamp> heard_;  // the last heartbeat of each subject
   Stamp now_ = Stamp::from_millis(1'000'000);
   Index index_;

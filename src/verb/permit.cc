@@ -18,7 +18,7 @@ Status permit_fence(const Caller* caller, const Fence& fence) {
   if (caller == nullptr || fence.none()) {
     return Status::success();
   }
-  const Caller::Place place{static_cast<uint8_t>(kFenceIssuer), fence.domain.value()};
+  const Caller::AccessScope place{static_cast<uint8_t>(kFenceIssuer), fence.domain.value()};
   if (!caller->may(rights::kWrite, place, fence.lock)) {
     return Status(Code::kPermissionDenied, caller->name() + " may not use this lock as a fence");
   }

@@ -127,7 +127,7 @@ consteval bool has_resource() {
 template <class Sink>
 struct RequireRights {
   void operator()(uint64_t scope, std::string_view name) const {
-    needs.name(rights, Strong<struct ScopeTag, uint64_t>(scope), name);
+    needs.name(rights, StrongInteger<struct ScopeTag, uint64_t>(scope), name);
   }
 
   Sink& needs;
@@ -156,16 +156,16 @@ void state_needs(const V& verb, Sink& needs) {
   }
 }
 
-// Needs: compares the rights that a command or query requires with those of the caller.
-class Needs {
+// Compares the rights that a command or query requires with those of the caller.
+class PermissionCheck {
  public:
-  Needs(const Caller& caller, ServiceId service) : caller_(caller), service_(service) {}
+  PermissionCheck(const Caller& caller, ServiceId service) : caller_(caller), service_(service) {}
 
   [[nodiscard]] const Status& status() const { return status_; }
 
   template <class V>
   void verb(const V& verb) {
-    if constexpr (!Declared<V>) {
+    if constexpr (!DeclaredVerb<V>) {
       verb_ = "an internal command";
       refuse("");
     } else {
@@ -190,7 +190,7 @@ class Needs {
   }
 
  private:
-  [[nodiscard]] Caller::Place place(uint64_t scope) const {
+  [[nodiscard]] Caller::AccessScope place(uint64_t scope) const {
     return {static_cast<uint8_t>(service_), scope};
   }
   void may(uint8_t wanted, uint64_t scope, std::string_view name) {
@@ -217,7 +217,7 @@ template <class V>
   if (caller == nullptr) {
     return Status::success();
   }
-  Needs needs(*caller, service);
+  PermissionCheck needs(*caller, service);
   needs.verb(verb);
   return needs.status();
 }

@@ -161,7 +161,7 @@ inline constexpr uint8_t kFirstTag = 0;
 template <class T>
 inline constexpr bool kIsId = false;
 template <class Tag, class Rep>
-inline constexpr bool kIsId<Strong<Tag, Rep>> = true;
+inline constexpr bool kIsId<StrongInteger<Tag, Rep>> = true;
 
 template <class T>
 inline constexpr bool kIsOptional = false;
@@ -205,7 +205,7 @@ concept FieldsValue = std::is_class_v<T> && requires(T& value, int& io) {
 };
 
 template <class T>
-concept Declared = requires {
+concept DeclaredVerb = requires {
   T::kVerb;
 };
 
@@ -215,7 +215,7 @@ inline constexpr Verb kSinceFirst = {};
 // declares T::kInternal only if it was added or extended after the first release.
 template <class T>
 constexpr const Verb& verb_of() {
-  if constexpr (Declared<T>) {
+  if constexpr (DeclaredVerb<T>) {
     return T::kVerb;
   } else if constexpr (requires { T::kInternal; }) {
     return T::kInternal;

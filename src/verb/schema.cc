@@ -8,9 +8,9 @@
 namespace quorate::verb {
 namespace {
 
-class Recorder final : public FieldSource {
+class SchemaRecorder final : public FieldSource {
  public:
-  explicit Recorder(std::vector<FieldInfo>& fields) : fields_(fields) {}
+  explicit SchemaRecorder(std::vector<FieldInfo>& fields) : fields_(fields) {}
 
   std::optional<std::string_view> text(const Field& field) override {
     add(field, FieldType::kText);
@@ -29,7 +29,7 @@ class Recorder final : public FieldSource {
     return std::nullopt;
   }
   void list(const Field& field, UniqueFunction<void(FieldSource&)> each) override {
-    Recorder items(add(field, FieldType::kList).items);
+    SchemaRecorder items(add(field, FieldType::kList).items);
     each(items);
   }
   void pairs(const Field& field, Pairs) override { add(field, FieldType::kPairs); }
@@ -51,7 +51,7 @@ class Recorder final : public FieldSource {
 
 std::vector<FieldInfo> fields_asked_by(void (*ask)(FieldSource& source)) {
   std::vector<FieldInfo> fields;
-  Recorder recorder(fields);
+  SchemaRecorder recorder(fields);
   ask(recorder);
   return fields;
 }

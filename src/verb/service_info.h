@@ -33,7 +33,7 @@ struct LiveView {
 
 // Counts the incidents, such as failures, that one queue or job has had since its Raft group was
 // created.
-struct Incident {
+struct IncidentCount {
   std::string name = {};  // the affected queue or job; empty if no single object is affected
   uint64_t count = 0;
   std::string detail = {};
@@ -53,13 +53,13 @@ struct IncidentText {
 }  // namespace quorate::verb
 
 namespace quorate::coherence {
-class Front;
+class CacheFront;
 }  // namespace quorate::coherence
 
 namespace quorate::verb {
 
 // The state machines of one service in all groups that this node leads.
-struct Led {
+struct LedMachines {
   std::vector<LocalRead> machines = {};
   LocalRead catalogue = {};  // the local replica of the meta group, if there is one
 };
@@ -69,7 +69,7 @@ struct ServiceInfo {
   ServiceName name;
   // Creates a state machine. A service whose state may be larger than memory spills some of it to
   // `disk`.
-  std::unique_ptr<Hosted> (*make)(SpillDisk* disk) = nullptr;
+  std::unique_ptr<AnyMachine> (*make)(SpillDisk* disk) = nullptr;
 
   // `verbs` lists the service's commands and queries, and `make_api` creates the object through
   // which the protocols call them. The key-value service has a separate API, so its list is empty
@@ -83,22 +83,22 @@ struct ServiceInfo {
   };
 
   // Reports the metrics of a state machine, which are the fields of the answer to its Stats query.
-  void (*report)(const Hosted& machine, Stamp now, FieldSink& sink) = [](const Hosted&, Stamp,
-                                                                         FieldSink&) {};
+  void (*report)(const AnyMachine& machine, Stamp now, FieldSink& sink) = [](const AnyMachine&,
+                                                                             Stamp, FieldSink&) {};
   // Adds metrics with one series for each object, such as a job. `metrics` must be a new, empty
   // Metrics for each scrape, so that the series of removed objects disappear.
-  void (*report_objects)(const Led& led, Metrics& metrics) = [](const Led&, Metrics&) {};
+  void (*report_objects)(const LedMachines& led, Metrics& metrics) = [](const LedMachines&,
+                                                                        Metrics&) {};
   // Returns the counts that the web console shows for one state machine.
-  LiveView (*live)(const Hosted& machine, Stamp now) = [](const Hosted&, Stamp) {
+  LiveView (*live)(const AnyMachine& machine, Stamp now) = [](const AnyMachine&, Stamp) {
     return LiveView();
   };
   // Returns the console's counts for a service that keeps its data in each node's memory instead of
   // in Raft groups, such as the cache.
-  LiveView (*live_in_memory)(const coherence::Front& memory) = nullptr;
+  LiveView (*live_in_memory)(const coherence::CacheFront& memory) = nullptr;
   // Lists the incidents in a state machine, such as failed jobs. This is expensive.
-  std::vector<Incident> (*incidents)(const Hosted& machine, Stamp now) = [](const Hosted&, Stamp) {
-    return std::vector<Incident>();
-  };
+  std::vector<IncidentCount> (*incidents)(const AnyMachine& machine, Stamp now) =
+      [](const AnyMachine&, Stamp) { return std::vector<IncidentCount>(); };
   IncidentText incident_text = {};
 };
 
@@ -107,12 +107,12 @@ struct ServiceInfo {
 // all its verbs, which is slow to compile.
 
 template <class M>
-[[nodiscard]] typename M::Stats::Answer stats_of(const Hosted& machine, Stamp now) {
+[[nodiscard]] typename M::Stats::Answer stats_of(const AnyMachine& machine, Stamp now) {
   return std::get<typename M::Stats::Answer>(typed<M>(&machine)->query(typename M::Stats(), now));
 }
 
 template <class M>
-[[nodiscard]] std::unique_ptr<Hosted> make_machine(SpillDisk* disk) {
+[[nodiscard]] std::unique_ptr<AnyMachine> make_machine(SpillDisk* disk) {
   if constexpr (requires(typename M::Options options) { options.disk = disk; }) {
     return host<M>(typename M::Options{.disk = disk});
   } else {
@@ -144,7 +144,7 @@ template <class M>
 [[nodiscard]] ServiceInfo describe() {
   ServiceInfo info = describe_verbs<M>();
   info.make = make_machine<M>;
-  info.report = [](const Hosted& machine, Stamp now, FieldSink& sink) {
+  info.report = [](const AnyMachine& machine, Stamp now, FieldSink& sink) {
     const typename M::Stats::Answer stats = stats_of<M>(machine, now);
     Printable(stats).print(sink);
   };

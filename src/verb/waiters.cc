@@ -58,7 +58,7 @@ void Waiters::wake() {
 uint64_t Waiters::add(Wait wait) {
   ASSERT(!is_full());
   const uint64_t id = next_id();
-  const auto waiting = std::make_shared<Waiting>();
+  const auto waiting = std::make_shared<BlockedClient>();
   waiting->wait = std::move(wait);
   waits_.emplace(id, waiting);
   if (waiting->wait.until != Instant()) {
@@ -76,7 +76,7 @@ uint64_t Waiters::add_any(std::vector<Wait> waits) {
 }
 
 void Waiters::change(uint64_t id, std::vector<Wait> waits) {
-  const std::shared_ptr<Waiting> waiting = waits_.at(id);
+  const std::shared_ptr<BlockedClient> waiting = waits_.at(id);
   ASSERT(waiting->is_asked, "the waiter has no attempt in progress");
   const uint64_t client = waiting->choice == nullptr ? id : waiting->choice->client;
   const Instant until = waiting->wait.until;
@@ -95,14 +95,14 @@ void Waiters::change(uint64_t id, std::vector<Wait> waits) {
 
 void Waiters::begin(uint64_t client, std::vector<Wait> waits) {
   ASSERT(!waits.empty());
-  const auto choice = std::make_shared<Choice>();
+  const auto choice = std::make_shared<WaitAlternatives>();
   choice->client = client;
   const bool do_wait = waits.front().until != Instant();
   std::stable_partition(waits.begin(), waits.end(),
                         [this](const Wait& wait) { return !passes_over(wait.group); });
   for (Wait& wait : waits) {
     const uint64_t id = choice->waits.empty() ? client : next_id();
-    const auto waiting = std::make_shared<Waiting>();
+    const auto waiting = std::make_shared<BlockedClient>();
     waiting->wait = std::move(wait);
     waiting->choice = choice;
     waits_.emplace(id, waiting);
@@ -134,7 +134,7 @@ bool Waiters::passes_over(GroupId id) {
 
 // For a client that waits in several groups, checks each group for ready items. Stops when the
 // client has an attempt in flight, or no longer waits.
-void Waiters::poll_choice(const Choice& choice) {
+void Waiters::poll_choice(const WaitAlternatives& choice) {
   const std::vector<uint64_t> waits = choice.waits;
   for (const uint64_t id : waits) {
     const auto found = waits_.find(id);
@@ -150,7 +150,7 @@ void Waiters::poll_choice(const Choice& choice) {
 // several groups. Only one such client at a time may try a group that has recently failed. Without
 // this limit, all clients would soon be stuck on a leaderless group while healthy groups stay
 // unused.
-bool Waiters::may_attempt(const Waiting& waiting) const {
+bool Waiters::may_attempt(const BlockedClient& waiting) const {
   if (waiting.choice == nullptr) {
     return !waiting.is_asked;
   }
@@ -159,10 +159,10 @@ bool Waiters::may_attempt(const Waiting& waiting) const {
 }
 
 void Waiters::attempt(uint64_t id) {
-  const std::shared_ptr<Waiting> waiting = waits_.at(id);
+  const std::shared_ptr<BlockedClient> waiting = waits_.at(id);
   Group& group = groups_[waiting->wait.group];
   ++group.attempts;
-  Line& line = group.lines[waiting->wait.subject];
+  WaitQueue& line = group.lines[waiting->wait.subject];
   line.idle.erase(id);
   line.reserved += waiting->wait.demand;
   waiting->is_asked = true;
@@ -179,7 +179,7 @@ void Waiters::attempt(uint64_t id) {
 // While a client's request is in flight, this node counts the items that it asks for as reserved,
 // so as not to wake other clients for the same items. This ends the reservation when the request
 // has completed, whatever its outcome.
-void Waiters::release(Waiting& waiting) {
+void Waiters::release(BlockedClient& waiting) {
   Group& group = groups_[waiting.wait.group];
   --group.attempts;
   group.lines[waiting.wait.subject].reserved -= waiting.wait.demand;
@@ -198,8 +198,8 @@ void Waiters::release(Waiting& waiting) {
 // Returns true if it should go on to the next group, and false if the client gets the current
 // response. The first group that fails is tried again at the end: it may have items, so skipping it
 // could wrongly report that there are none.
-bool Waiters::goes_on(const Waiting& waiting, Outcome outcome) {
-  Choice& choice = *waiting.choice;
+bool Waiters::goes_on(const BlockedClient& waiting, Outcome outcome) {
+  WaitAlternatives& choice = *waiting.choice;
   const bool may_go_on =
       outcome == Outcome::kEmpty || (outcome == Outcome::kFailed && !choice.has_failed);
   if (waiting.wait.until != Instant() || waiting.has_left || !may_go_on ||
@@ -214,24 +214,24 @@ bool Waiters::goes_on(const Waiting& waiting, Outcome outcome) {
   return true;
 }
 
-Waiters::Next Waiters::end_attempt(uint64_t id, Outcome outcome, Index index) {
+Waiters::NextAction Waiters::end_attempt(uint64_t id, Outcome outcome, Index index) {
   const auto found = waits_.find(id);
   ASSERT(found != waits_.end() && found->second->is_asked, "the waiter has no attempt in progress");
-  const std::shared_ptr<Waiting> waiting = found->second;
+  const std::shared_ptr<BlockedClient> waiting = found->second;
   const GroupId group = waiting->wait.group;
-  const std::shared_ptr<Choice> choice = waiting->choice;
+  const std::shared_ptr<WaitAlternatives> choice = waiting->choice;
   release(*waiting);
   const bool had_failed =
       std::exchange(groups_[group].passes, outcome == Outcome::kFailed ? kPassesMax : 0) != 0;
   if (choice != nullptr && goes_on(*waiting, outcome)) {
     forget_if_unused(group, waiting->wait.subject);
     attempt(choice->waits[choice->attempted++]);
-    return Next::kWait;
+    return NextAction::kWait;
   }
   if (waiting->has_left || outcome == Outcome::kServed ||
       !ends_.contains({waiting->wait.until, id})) {
     end(id);
-    return waiting->has_left ? Next::kUndo : Next::kAnswer;
+    return waiting->has_left ? NextAction::kUndo : NextAction::kAnswer;
   }
   if (outcome == Outcome::kFailed) {
     waiting->has_failed = true;
@@ -249,10 +249,10 @@ Waiters::Next Waiters::end_attempt(uint64_t id, Outcome outcome, Index index) {
     poll_choice(*choice);
   }
   wake();
-  return Next::kWait;
+  return NextAction::kWait;
 }
 
-void Waiters::forget_end(uint64_t id, const Waiting& waiting) {
+void Waiters::forget_end(uint64_t id, const BlockedClient& waiting) {
   const bool was_there = ends_.erase({waiting.wait.until, id}) != 0;
   if (was_there && waiting.choice != nullptr && waiting.choice->client != id) {
     --more_ends_;
@@ -262,7 +262,7 @@ void Waiters::forget_end(uint64_t id, const Waiting& waiting) {
 // Removes the wait `id`. If its client waits in several groups, removes the waits in the other
 // groups too. REQUIRES: none of these waits has a request in flight.
 void Waiters::end(uint64_t id) {
-  const std::shared_ptr<Waiting> waiting = waits_.at(id);
+  const std::shared_ptr<BlockedClient> waiting = waits_.at(id);
   waits_.erase(id);
   forget_end(id, *waiting);
   if (waiting->choice != nullptr) {
@@ -284,7 +284,7 @@ void Waiters::give_up(uint64_t id) {
   if (found == waits_.end()) {
     return;
   }
-  const std::shared_ptr<Waiting> waiting = found->second;
+  const std::shared_ptr<BlockedClient> waiting = found->second;
   if (waiting->choice != nullptr && waiting->choice->is_asked && !waiting->is_asked) {
     for (const uint64_t other : waiting->choice->waits) {
       if (waits_.at(other)->is_asked) {
@@ -397,7 +397,7 @@ void Waiters::serve(GroupId group, const std::string& subject, uint64_t ready, I
     if (reserved >= ready) {
       break;
     }
-    Waiting& waiting = *waits_.at(id);
+    BlockedClient& waiting = *waits_.at(id);
     // A client pauses after an error, or after finding no items twice (`has_missed`). Only in the
     // second case may a new log entry end the pause early.
     const bool has_missed = waiting.has_failed && waiting.is_second;
@@ -433,7 +433,7 @@ void Waiters::poll(Instant now) {
   now_ = now;
   while (!ends_.empty() && ends_.begin()->first <= now) {
     const uint64_t id = ends_.begin()->second;
-    const std::shared_ptr<Waiting> waiting = waits_.at(id);
+    const std::shared_ptr<BlockedClient> waiting = waits_.at(id);
     forget_end(id, *waiting);
     const bool is_busy = waiting->choice != nullptr && waiting->choice->is_asked;
     if (waiting->is_asked || is_busy) {
@@ -523,7 +523,7 @@ void Waiters::ask_leader(GroupId id) {
   proposer_.query(
       {.group = id, .service = service_, .mode = kWithNotification, .body = query},
       lifetime_.guard([this, id, subjects](const Status& status, std::string_view answer,
-                                           const Origin& origin) {
+                                           const AnswerOrigin& origin) {
         groups_[id].is_asked = false;
         if (status.ok()) {
           wake();

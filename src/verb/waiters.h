@@ -4,10 +4,10 @@
 //
 // A client waits for a "subject" in a group, for example a queue. After the local replica has
 // applied entries, Waiters asks the state machine how many items of the subject are ready
-// (Hosted::ready()), and lets that many clients retry their command, the oldest first. An attempt
-// in flight reserves the items that it may take, so that two clients do not retry for the same
-// message. If this node has no replica of the group, it asks the leader instead (registry.h), and
-// asks again when the leader notifies it of a new entry.
+// (AnyMachine::ready()), and lets that many clients retry their command, the oldest first. An
+// attempt in flight reserves the items that it may take, so that two clients do not retry for the
+// same message. If this node has no replica of the group, it asks the leader instead (registry.h),
+// and asks again when the leader notifies it of a new entry.
 //
 //   add() --> attempt --> end_attempt(kEmpty) --> idle --> attempt --> end_attempt(kServed)
 //                                                  \--> deadline: expire(), or a last attempt
@@ -52,7 +52,7 @@ class Waiters final : public Polled, private AppliedListener {
     kEmpty,   // nothing was ready
     kFailed,  // a transient error, such as no leader; retried after a pause
   };
-  enum class Next : uint8_t {
+  enum class NextAction : uint8_t {
     kAnswer,  // send this response to the client
     kWait,    // the client keeps waiting
     kUndo,    // the client has disconnected; return the items that the attempt took
@@ -79,7 +79,7 @@ class Waiters final : public Polled, private AppliedListener {
   void change(uint64_t id, std::vector<Wait> waits);
   // Call this when the response to a command that Wait::attempt has sent arrives. Returns what the
   // caller must do with it. `index` is the log index of the state that produced the response.
-  [[nodiscard]] Next end_attempt(uint64_t id, Outcome outcome, Index index);
+  [[nodiscard]] NextAction end_attempt(uint64_t id, Outcome outcome, Index index);
   // Removes a client that has disconnected. Neither attempt() nor expire() is called again.
   void give_up(uint64_t id);
   void poll(Instant now) override;
@@ -95,7 +95,7 @@ class Waiters final : public Polled, private AppliedListener {
  private:
   // The waits of a client that can be served by any of several groups (add_any()), in the order in
   // which they are attempted.
-  struct Choice {
+  struct WaitAlternatives {
     uint64_t client = 0;  // the id that add_any() returned, which is also that of the first wait
     std::vector<uint64_t> waits = {};
     bool is_asked = false;  // an attempt for one of `waits` is in flight
@@ -105,9 +105,9 @@ class Waiters final : public Polled, private AppliedListener {
     size_t attempted = 0;
     bool has_failed = false;  // an attempt has failed; it is repeated after all others
   };
-  struct Waiting {
+  struct BlockedClient {
     Wait wait;
-    std::shared_ptr<Choice> choice = {};  // null if the client has only this wait
+    std::shared_ptr<WaitAlternatives> choice = {};  // null if the client has only this wait
     // The log index at which the last attempt found nothing. There is no point in retrying until
     // the local replica has applied at least this index.
     Index index = {};
@@ -118,12 +118,12 @@ class Waiters final : public Polled, private AppliedListener {
     Instant again = {};       // the earliest time of the retry
   };
   // The waits for one subject, such as one queue.
-  struct Line {
+  struct WaitQueue {
     std::set<uint64_t> idle = {};  // waits without an attempt in flight, the oldest first
     uint64_t reserved = 0;         // the total demand of the attempts in flight
   };
   struct Group {
-    std::map<std::string, Line, std::less<>> lines = {};
+    std::map<std::string, WaitQueue, std::less<>> lines = {};
     bool is_remote = false;  // this node has no replica
     bool is_asked = false;   // a query to the leader is in flight
     Instant asked_at = {};
@@ -142,13 +142,13 @@ class Waiters final : public Polled, private AppliedListener {
   void on_applied(GroupId group) override;
   void begin(uint64_t client, std::vector<Wait> waits);
   void attempt(uint64_t id);
-  [[nodiscard]] bool may_attempt(const Waiting& waiting) const;
+  [[nodiscard]] bool may_attempt(const BlockedClient& waiting) const;
   [[nodiscard]] bool passes_over(GroupId group);
-  [[nodiscard]] static bool goes_on(const Waiting& waiting, Outcome outcome);
-  void release(Waiting& waiting);
+  [[nodiscard]] static bool goes_on(const BlockedClient& waiting, Outcome outcome);
+  void release(BlockedClient& waiting);
   void end(uint64_t id);
-  void forget_end(uint64_t id, const Waiting& waiting);
-  void poll_choice(const Choice& choice);
+  void forget_end(uint64_t id, const BlockedClient& waiting);
+  void poll_choice(const WaitAlternatives& choice);
   void poll_subject(GroupId group, const std::string& subject);
   void poll_group(GroupId group);
   [[nodiscard]] static std::vector<std::string> next_subjects(Group& group, size_t max);
@@ -166,7 +166,7 @@ class Waiters final : public Polled, private AppliedListener {
   const ServiceId service_;
   const size_t size_max_;
   UniqueFunction<void()> wake_;
-  std::map<uint64_t, std::shared_ptr<Waiting>> waits_;
+  std::map<uint64_t, std::shared_ptr<BlockedClient>> waits_;
   std::set<std::pair<Instant, uint64_t>> ends_;  // the deadlines, with the ids of their waits
   std::map<GroupId, Group> groups_;
   size_t failed_ = 0;  // waits whose last attempt failed

@@ -111,7 +111,7 @@ void WatchLoop::resume_all(Watch& watch) {
 void WatchLoop::resume_at(Watch& watch, size_t place, Instant when) {
   if (when < watch.places_[place].at) {
     watch.places_[place].at = when;
-    planned_.emplace(when, Place{watch.weak_from_this(), place});
+    planned_.emplace(when, WatchGroupKey{watch.weak_from_this(), place});
   }
 }
 
@@ -159,7 +159,7 @@ void WatchLoop::poll(Instant now) {
     check_all();
   }
   for (const GroupId group : std::exchange(changed_, {})) {
-    std::erase_if(followers_[group], [this](const Place& place) {
+    std::erase_if(followers_[group], [this](const WatchGroupKey& place) {
       const std::shared_ptr<Watch> watch = place.watch.lock();
       if (watch != nullptr) {
         watch->set_stale(place.number, true);
@@ -169,7 +169,7 @@ void WatchLoop::poll(Instant now) {
     });
   }
   while (!planned_.empty() && planned_.begin()->first <= now) {
-    const Place place = std::move(planned_.extract(planned_.begin()).mapped());
+    const WatchGroupKey place = std::move(planned_.extract(planned_.begin()).mapped());
     if (const std::shared_ptr<Watch> watch = place.watch.lock()) {
       watch->places_[place.number].at = Instant::never();
       resume(*watch, place.number);
@@ -177,7 +177,7 @@ void WatchLoop::poll(Instant now) {
   }
   // Only serve what is queued now. A watch that queues itself again waits for the next poll.
   for (size_t left = ready_.size(); left > 0 && bytes_left_ > 0; --left) {
-    const Place place = std::move(ready_.front());
+    const WatchGroupKey place = std::move(ready_.front());
     ready_.pop_front();
     if (const std::shared_ptr<Watch> watch = place.watch.lock()) {
       watch->places_[place.number].is_ready = false;

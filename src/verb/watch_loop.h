@@ -139,7 +139,7 @@ class WatchLoop final : public Polled, private AppliedListener {
  private:
   // Identifies a watch and one of the groups that it watches. When a watch ends, its Places are
   // removed lazily: the WatchLoop drops each one when it next comes across it.
-  struct Place {
+  struct WatchGroupKey {
     std::weak_ptr<Watch> watch;
     size_t number = 0;
   };
@@ -158,10 +158,10 @@ class WatchLoop final : public Polled, private AppliedListener {
   const Duration heartbeat_interval_;
   UniqueFunction<void()> wake_;
   std::map<uint64_t, std::shared_ptr<Watch>> watches_;
-  std::map<GroupId, std::vector<Place>> followers_;
+  std::map<GroupId, std::vector<WatchGroupKey>> followers_;
   std::set<GroupId> changed_;  // the groups that have applied entries since the last poll
-  std::deque<Place> ready_;
-  std::multimap<Instant, Place> planned_;
+  std::deque<WatchGroupKey> ready_;
+  std::multimap<Instant, WatchGroupKey> planned_;
   std::map<GroupId, LocalRead> replicas_;  // cached during one poll
   // The most recently assigned watch id. It is zero until the first watch, at which this object
   // starts to listen for applied log entries.

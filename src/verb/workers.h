@@ -37,21 +37,21 @@ inline constexpr Rule kWorkPool = {.min = 1,
                                    .resource = Resource::kName};
 
 // A worker from which the leader has received a heartbeat, and the time since that heartbeat.
-struct HeardWorker {
+struct LiveWorker {
   std::string_view subject = {};  // the table key of the worker's record
   Duration silence = {};
   static void fields(auto& self, auto& io) {
     io("subject", self.subject);
     io("silence", self.silence);
   }
-  bool operator==(const HeardWorker&) const = default;
+  bool operator==(const LiveWorker&) const = default;
 };
 
 // The result of the command that processes expired timers: how many timers it has processed.
-struct Ran {
+struct RunDueResult {
   uint64_t count = 0;
   static void fields(auto& self, auto& io) { io("count", self.count); }
-  bool operator==(const Ran&) const = default;
+  bool operator==(const RunDueResult&) const = default;
 };
 
 // Computes when the workers' renewed leases expire. Only the leader receives heartbeats, so it
@@ -59,8 +59,8 @@ struct Ran {
 // applying that command.
 class RenewedLeases {
  public:
-  explicit RenewedLeases(const std::vector<HeardWorker>& heard) {
-    for (const HeardWorker& one : heard) {
+  explicit RenewedLeases(const std::vector<LiveWorker>& heard) {
+    for (const LiveWorker& one : heard) {
       silences_.emplace(one.subject, one.silence);
     }
   }
@@ -79,9 +79,10 @@ class RenewedLeases {
   std::map<std::string_view, Duration> silences_;
 };
 
-// Decides whether the leader must propose an expiry command; see Hosted::due_step(). If the only
-// overdue timers are leases of workers that still send heartbeats, no command is needed, and the
-// result is a time to wait. Otherwise the result is `command`, with the live workers listed in it.
+// Decides whether the leader must propose an expiry command; see AnyMachine::due_step(). If the
+// only overdue timers are leases of workers that still send heartbeats, no command is needed, and
+// the result is a time to wait. Otherwise the result is `command`, with the live workers listed in
+// it.
 //
 // Applying the command removes every unlisted worker whose lease ends by `command.through`. This
 // function examines a limited number of timers. If it reaches that limit, it lowers `through` to
@@ -89,8 +90,9 @@ class RenewedLeases {
 //
 // `lease_of(item)` returns the lease duration, or nothing if the item is not a worker's deadline.
 template <class Command, class RunDue, class LeaseOf>
-[[nodiscard]] DueStep step_beside_workers(const Due& due, RunDue command, ServiceId service,
-                                          const Heard& heard, LeaseOf lease_of) {
+[[nodiscard]] ExpiryStep step_beside_workers(const DeadlineQueue& due, RunDue command,
+                                             ServiceId service, const HeartbeatView& heard,
+                                             LeaseOf lease_of) {
   const Stamp now = command.through;
   Duration pause = Duration::seconds(3'600);
   bool is_due = false;

@@ -51,12 +51,12 @@ TEST(wal_crash, a_write_torn_at_any_byte_is_truncated_and_earlier_writes_are_kep
   ASSERT_TRUE(log.flush().ok());
   const auto after = log.disk.image();
   const std::string& file = after.at(log.path);
-  const Span last = batches_of(log.disk, log.path).back();
+  const BatchSpan last = batches_of(log.disk, log.path).back();
   size_t kept = 0;
   for (uint64_t cut = last.begin; cut <= last.end; ++cut) {
     auto image = before;
     image[log.path] = file.substr(0, cut) + std::string(file.size() - cut, '\0');
-    log.crash(Crash::kLose);
+    log.crash(CrashEffect::kLose);
     log.disk.restore(image);
     log.open();
     ASSERT_TRUE(log.opened.ok()) << log.opened.to_string();
@@ -77,7 +77,7 @@ TEST(wal_crash, a_truncated_batch_never_reappears) {
   Written log;
   log.append(1, 5, {"five"});
   log.wal->flush([](Status) {});
-  log.restart(Crash::kLose);
+  log.restart(CrashEffect::kLose);
   ASSERT_EQ(log.contents(1), kOne);
   log.append(1, 5, {"FIVE"}, 2);
   ASSERT_TRUE(log.flush().ok());
@@ -122,7 +122,7 @@ void expect_nothing_lost(LogFixture& log, const std::string& where) {
 
 // Flips one bit, and returns the number of entries that recovery reports as lost.
 size_t lost_by_flip(Written& log, const std::map<std::string, std::string>& image, uint64_t byte) {
-  log.crash(Crash::kLose);
+  log.crash(CrashEffect::kLose);
   log.disk.restore(image);
   log.disk.flip(log.path, byte, static_cast<int>(byte % 8));
   log.open();
@@ -131,7 +131,7 @@ size_t lost_by_flip(Written& log, const std::map<std::string, std::string>& imag
   size_t lost = 0;
   for (const RecoveredGroup& group : log.groups) {
     EXPECT_FALSE(group.tail_suspect) << where << log.notes;
-    for (const Hole& hole : group.holes) {
+    for (const LogHole& hole : group.holes) {
       lost += hole.last - hole.first + 1;
     }
   }
@@ -173,7 +173,7 @@ TEST(wal_crash, a_destroyed_range_of_synced_bytes_is_reported_and_never_truncate
     auto damaged = image;
     std::fill_n(damaged[log.path].begin() + static_cast<ptrdiff_t>(begin), end - begin,
                 i % 3 == 0 ? '\0' : '\x5a');
-    log.crash(Crash::kLose);
+    log.crash(CrashEffect::kLose);
     log.disk.restore(damaged);
     for (int again = 0; again < 2; ++again) {
       log.open();
@@ -181,7 +181,7 @@ TEST(wal_crash, a_destroyed_range_of_synced_bytes_is_reported_and_never_truncate
       if (::testing::Test::HasFailure()) {
         return;
       }
-      log.crash(Crash::kLose);
+      log.crash(CrashEffect::kLose);
     }
   }
 }
@@ -194,7 +194,7 @@ TEST(wal_crash, a_segment_cut_at_every_byte_loses_nothing_silently) {
   const auto image = log.disk.image();
   const uint64_t size = batches_of(log.disk, log.path).back().end;
   for (uint64_t cut = 0; cut < size; cut += cut < 1000 ? 1 : 13) {
-    log.crash(Crash::kLose);
+    log.crash(CrashEffect::kLose);
     log.disk.restore(image);
     log.disk.cut(log.path, cut);
     log.open();
@@ -212,7 +212,7 @@ TEST(wal_crash, a_segment_cut_at_every_byte_loses_nothing_silently) {
 TEST(wal_crash, a_segment_shorter_than_its_allocated_size_makes_every_log_tail_suspect) {
   LogFixture log;
   log.loop.advance(Duration::seconds(1));  // lets the log create spare segments
-  log.restart(Crash::kKeep);
+  log.restart(CrashEffect::kKeep);
   log.append(1, 1, {"a", "b"});
   ASSERT_TRUE(log.flush().ok());
   const auto names = log.disk.list("wal").value();
@@ -221,7 +221,7 @@ TEST(wal_crash, a_segment_shorter_than_its_allocated_size_makes_every_log_tail_s
     newest = name.starts_with("segment-") ? "wal/" + name : newest;
   }
   ASSERT_EQ(log.disk.node(newest).bytes.size(), log.options.segment_bytes);
-  log.crash(Crash::kLose);
+  log.crash(CrashEffect::kLose);
   log.disk.cut(newest, 4096);
   log.open();
   ASSERT_NE(log.group(1), nullptr);
@@ -239,7 +239,7 @@ std::string write_into_a_new_segment(Written& log, size_t spares, size_t filler_
   }
   log.append(1, 5, {std::string(filler_bytes, 'f')});
   EXPECT_TRUE(log.flush().ok());
-  log.crash(Crash::kLose);
+  log.crash(CrashEffect::kLose);
   std::string newest;
   for (const auto& [path, bytes] : log.disk.image()) {
     newest = path.starts_with("wal/segment-") ? path : newest;
@@ -268,9 +268,9 @@ TEST(wal_crash, a_truncated_deleted_or_zeroed_newest_segment_makes_every_tail_su
       if (left.has_value()) {
         damaged[path] = *left;
       }
-      log.crash(Crash::kLose);
+      log.crash(CrashEffect::kLose);
       log.disk.restore(damaged);
-      for (int start = 0; start < 2; ++start, log.crash(Crash::kLose)) {
+      for (int start = 0; start < 2; ++start, log.crash(CrashEffect::kLose)) {
         log.open();
         ASSERT_TRUE(log.opened.ok()) << log.opened.to_string();
         ASSERT_TRUE(log.damages > 0 || start > 0) << log.notes;
@@ -284,11 +284,11 @@ TEST(wal_crash, a_log_tail_stays_suspect_until_the_caller_clears_the_flag) {
   Written log;
   log.mark();
   const auto spans = batches_of(log.disk, log.path);
-  const Span& second = spans[2];  // spans[0] is the opening batch
+  const BatchSpan& second = spans[2];  // spans[0] is the opening batch
   auto image = log.disk.image();
   std::fill_n(image[log.path].begin() + static_cast<ptrdiff_t>(second.begin),
               second.end - second.begin, '\0');
-  log.crash(Crash::kLose);
+  log.crash(CrashEffect::kLose);
   log.disk.restore(image);
   log.open();
   ASSERT_NE(log.group(1), nullptr);
@@ -310,7 +310,7 @@ TEST(wal_crash, a_log_tail_stays_suspect_until_the_caller_clears_the_flag) {
   auto damaged = other.disk.image();
   std::fill_n(damaged[other.path].begin() + static_cast<ptrdiff_t>(all[4].begin),
               all[4].end - all[4].begin, '\0');
-  other.crash(Crash::kLose);
+  other.crash(CrashEffect::kLose);
   other.disk.restore(damaged);
   other.open();
   EXPECT_FALSE(other.group(1)->tail_suspect);
@@ -342,7 +342,7 @@ TEST(wal_crash, entries_lost_with_their_terms_are_given_the_term_that_follows) {
   auto image = log.disk.image();
   std::fill_n(image[kFirst].begin() + static_cast<ptrdiff_t>(spans[2].begin),
               spans[2].end - spans[2].begin, '\0');
-  log.crash(Crash::kLose);
+  log.crash(CrashEffect::kLose);
   log.disk.restore(image);
   log.open();
   const RecoveredGroup& group = *log.group(1);
@@ -358,7 +358,7 @@ TEST(wal_crash, a_hole_is_filled_by_a_repair_and_stays_filled) {
   Written log;
   log.mark();
   const std::string& bytes = log.disk.node(log.path).bytes;
-  log.crash(Crash::kLose);
+  log.crash(CrashEffect::kLose);
   log.disk.flip(log.path, bytes.find("two"), 1);
   log.open();
   EXPECT_EQ(log.contents(1), "1:one 2:? 3:three 4:four");
@@ -374,7 +374,7 @@ TEST(wal_crash, an_entry_of_another_term_in_a_hole_replaces_what_follows) {
   Written log;
   log.mark();
   const std::string& bytes = log.disk.node(log.path).bytes;
-  log.crash(Crash::kLose);
+  log.crash(CrashEffect::kLose);
   log.disk.flip(log.path, bytes.find("three"), 1);
   log.open();
   log.append(1, 3, {"THREE"}, 2);
@@ -400,7 +400,7 @@ TEST(wal_crash, a_hole_is_remembered_after_its_segment_is_deleted) {
   log.append(2, 1, {"a", "DAMAGE", "c", "LAST"});
   ASSERT_TRUE(log.flush().ok());
   log.loop.advance(Duration::seconds(1));
-  log.crash(Crash::kLose);
+  log.crash(CrashEffect::kLose);
   for (auto& [path, node] : log.disk.names()) {
     for (const char* what : {"DAMAGE", "LAST"}) {
       if (const size_t at = node->bytes.find(what); at != std::string::npos) {
@@ -441,7 +441,7 @@ TEST(wal_crash, acknowledged_entries_survive_a_failure_of_any_disk_operation) {
         acknowledged = status.ok() ? i : acknowledged;
         log.loop.advance(Duration::millis(2));
       }
-      log.restart(operation % 3 == 0 ? Crash::kTear : Crash::kLose);
+      log.restart(operation % 3 == 0 ? CrashEffect::kTear : CrashEffect::kLose);
       ASSERT_TRUE(log.opened.ok()) << log.opened.to_string();
       if (acknowledged > 0) {
         ASSERT_EQ(log.groups.size(), 1u) << operation;
@@ -458,14 +458,14 @@ TEST(wal_crash, a_crash_at_every_step_of_recovery_changes_nothing) {
   Written log;
   log.append(1, 5, {"five"});
   log.wal->flush([](Status) {});
-  log.crash(Crash::kTear);
+  log.crash(CrashEffect::kTear);
   const auto image = log.disk.image();
   log.open();
   const std::string one = log.contents(1);
-  for (const Crash mode : {Crash::kKeep, Crash::kLose, Crash::kTear}) {
+  for (const CrashEffect mode : {CrashEffect::kKeep, CrashEffect::kLose, CrashEffect::kTear}) {
     bool failed = true;
     for (uint64_t operation = 1; failed; ++operation) {
-      log.crash(Crash::kLose);
+      log.crash(CrashEffect::kLose);
       log.disk.restore(image);
       log.disk.fail_at(operation, true);
       log.open();
@@ -486,7 +486,7 @@ TEST(wal_crash, an_unreadable_sector_is_a_hole_not_a_failure) {
   log.append(2, 3, {std::string(20'000, 'q')});
   ASSERT_TRUE(log.flush().ok());
   log.mark();
-  log.crash(Crash::kKeep);
+  log.crash(CrashEffect::kKeep);
   log.disk.node(log.path).bad_sectors.insert(3);
   log.open();
   ASSERT_TRUE(log.opened.ok());
@@ -505,7 +505,7 @@ TEST(wal_crash, an_unreadable_sector_of_an_unreplicated_group_fails_the_open_and
     if (marked) {
       log.mark();
     }
-    log.crash(Crash::kKeep);
+    log.crash(CrashEffect::kKeep);
     log.options.is_alone = [](GroupId, const RecoveredGroup* found) { return found != nullptr; };
     const auto before = log.disk.image();
     log.disk.node(log.path).bad_sectors = {3};
@@ -521,7 +521,7 @@ TEST(wal_crash, an_unreadable_sector_of_an_unreplicated_group_fails_the_open_and
 
 TEST(wal_crash, a_log_of_which_nothing_can_be_read_is_refused) {
   Written log;
-  log.crash(Crash::kLose);
+  log.crash(CrashEffect::kLose);
   for (auto& [path, node] : log.disk.names()) {
     std::fill(node->bytes.begin(), node->bytes.end(), '\x11');
     node->durable = node->bytes;
@@ -538,7 +538,7 @@ TEST(wal_crash, a_missing_segment_is_detected) {
     log.append(1, i, {std::string(500, 'x')});
     ASSERT_TRUE(log.flush().ok());
   }
-  log.crash(Crash::kLose);
+  log.crash(CrashEffect::kLose);
   auto image = log.disk.image();
   ASSERT_GE(image.size(), 5u);
   auto middle = image.begin();

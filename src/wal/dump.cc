@@ -31,7 +31,7 @@ class PlainFile final : public env::File {
     in_.read(out.data(), static_cast<std::streamsize>(out.size()));
     return static_cast<size_t>(in_.gcount());
   }
-  void write(uint64_t, std::vector<std::string_view>, env::Sync, WriteDone done) override {
+  void write(uint64_t, std::vector<std::string_view>, env::SyncMode, WriteDone done) override {
     done(read_only());
   }
   Status write_now(uint64_t, std::string_view) override { return read_only(); }
@@ -54,24 +54,26 @@ std::string hex(std::string_view bytes) {
 }
 
 // One output record: a line of text ("word key=value ...") or a JSON object.
-class Row {
+class DumpRecord {
  public:
-  Row(bool json, int depth, std::string_view what) : json_(json) {
+  DumpRecord(bool json, int depth, std::string_view what) : json_(json) {
     if (json) {
       out_ = "{\"what\":\"" + std::string(what) + "\"";
     } else {
       out_ = std::string(static_cast<size_t>(depth) * 2, ' ') + std::string(what);
     }
   }
-  Row& number(std::string_view key, uint64_t value) { return raw(key, std::to_string(value)); }
-  Row& signed_number(std::string_view key, int64_t value) {
+  DumpRecord& number(std::string_view key, uint64_t value) {
+    return raw(key, std::to_string(value));
+  }
+  DumpRecord& signed_number(std::string_view key, int64_t value) {
     return raw(key, std::to_string(value));
   }
   // REQUIRES: `value` needs no JSON escaping.
-  Row& word(std::string_view key, std::string_view value) {
+  DumpRecord& word(std::string_view key, std::string_view value) {
     return raw(key, json_ ? "\"" + std::string(value) + "\"" : std::string(value));
   }
-  Row& damage(std::string_view sentence) {
+  DumpRecord& damage(std::string_view sentence) {
     if (json_) {
       out_ += ",\"damage\":\"" + std::string(sentence) + "\"";
     } else {
@@ -82,7 +84,7 @@ class Row {
   [[nodiscard]] std::string end() const { return out_ + (json_ ? "}\n" : "\n"); }
 
  private:
-  Row& raw(std::string_view key, const std::string& value) {
+  DumpRecord& raw(std::string_view key, const std::string& value) {
     if (json_) {
       out_ += ",\"" + std::string(key) + "\":" + value;
     } else {
@@ -100,7 +102,7 @@ class SegmentDump {
       : segment_(segment), options_(options) {}
 
   Dump run() {
-    Row head = row(0, "segment");
+    DumpRecord head = row(0, "segment");
     head.number("number", segment_.number).number("bytes", segment_.bytes.size());
     if (segment_.unreadable_bytes > 0) {
       damaged(head, std::to_string(segment_.unreadable_bytes) + " bytes cannot be read");
@@ -121,8 +123,8 @@ class SegmentDump {
   }
 
  private:
-  Row row(int depth, std::string_view what) { return {options_.json, depth, what}; }
-  void damaged(Row& row, std::string_view sentence) {
+  DumpRecord row(int depth, std::string_view what) { return {options_.json, depth, what}; }
+  void damaged(DumpRecord& row, std::string_view sentence) {
     row.damage(sentence);
     ++dump_.damages;
   }
@@ -132,7 +134,7 @@ class SegmentDump {
   void gap(uint64_t begin, uint64_t end, bool between) {
     const std::string_view bytes = std::string_view(segment_.bytes).substr(begin, end - begin);
     const bool zeros = bytes.find_first_not_of('\0') == std::string_view::npos;
-    Row out = row(1, between ? "gap" : "rest");
+    DumpRecord out = row(1, between ? "gap" : "rest");
     out.number("at", begin).number("bytes", end - begin).word("holds", zeros ? "zeros" : "others");
     if (between) {
       damaged(out, "no batch can be read here");
@@ -142,7 +144,7 @@ class SegmentDump {
 
   void batch(const FoundBatch& found) {
     const BatchHeader& header = found.header;
-    Row out = row(1, "batch");
+    DumpRecord out = row(1, "batch");
     out.number("number", header.number)
         .number("at", found.at)
         .number("bytes", header.total_bytes())
@@ -158,21 +160,21 @@ class SegmentDump {
     }
     dump_.text += out.end();
     BatchScan scan(segment_, found);
-    Item item;
+    DirectoryItem item;
     while (scan.next(item)) {
       if (!options_.group || *options_.group == item.group) {
         one_item(item, scan);
       }
     }
     if (scan.repaired() || scan.lost_items()) {
-      Row note = row(2, "directory");
+      DumpRecord note = row(2, "directory");
       damaged(note, scan.lost_items() ? "the rest of both copies" : "one of its copies");
       dump_.text += note.end();
     }
   }
 
-  void one_item(const Item& item, const BatchScan& scan) {
-    Row out = row(2, name_of(item.kind));
+  void one_item(const DirectoryItem& item, const BatchScan& scan) {
+    DumpRecord out = row(2, name_of(item.kind));
     out.number("group", item.group.value());
     if (item.suspect) {
       out.word("tail", "suspect");
@@ -198,9 +200,9 @@ class SegmentDump {
     }
   }
 
-  void entry(const Item& item, size_t i, const BatchScan& scan) {
+  void entry(const DirectoryItem& item, size_t i, const BatchScan& scan) {
     const ItemRecord& record = item.records[i];
-    Row out = row(3, "entry");
+    DumpRecord out = row(3, "entry");
     out.number("index", (item.first + i).value())
         .number("term", record.term.value())
         .number("kind", record.kind)
@@ -234,7 +236,7 @@ Result<Dump> dump_file(const std::filesystem::path& path, const DumpOptions& opt
   if (name.starts_with("snapshot-")) {
     return dump_snapshot(name, file, options);
   }
-  return Dump{Row(options.json, 0, "file").word("name", name).end(), 0};
+  return Dump{DumpRecord(options.json, 0, "file").word("name", name).end(), 0};
 }
 
 }  // namespace
@@ -245,7 +247,7 @@ Dump dump_segment(const SegmentBytes& segment, const DumpOptions& options) {
 
 Dump dump_snapshot(const std::string& name, env::File& file, const DumpOptions& options) {
   Dump dump;
-  Row out(options.json, 0, "snapshot");
+  DumpRecord out(options.json, 0, "snapshot");
   out.word("name", name);
   // If the header is damaged, the group is unknown, so the file is shown even if options.group asks
   // for a single group.

@@ -24,7 +24,7 @@
 namespace quorate::wal {
 
 // The effect of a crash on each write that is not durable.
-enum class Crash { kKeep, kLose, kTear };
+enum class CrashEffect { kKeep, kLose, kTear };
 
 class FaultyDisk final : public env::Disk {
  public:
@@ -65,9 +65,9 @@ class FaultyDisk final : public env::Disk {
     }
   }
 
-  void crash(Crash mode, Prng& prng) {
+  void crash(CrashEffect mode, Prng& prng) {
     for (NameChange& change : changes_) {
-      if (mode == Crash::kKeep || (mode == Crash::kTear && prng.bernoulli(1, 2))) {
+      if (mode == CrashEffect::kKeep || (mode == CrashEffect::kTear && prng.bernoulli(1, 2))) {
         change.apply(durable_names_);
       }
     }
@@ -194,10 +194,10 @@ class FaultyDisk final : public env::Disk {
     }
     std::copy(what.begin(), what.end(), bytes.begin() + static_cast<ptrdiff_t>(offset));
   }
-  static void resolve_unsynced(Node& node, Crash mode, Prng& prng) {
+  static void resolve_unsynced(Node& node, CrashEffect mode, Prng& prng) {
     for (const Node::Write& write : node.unsynced) {
       std::string_view part = write.bytes;
-      if (mode == Crash::kLose || (mode == Crash::kTear && prng.bernoulli(1, 3))) {
+      if (mode == CrashEffect::kLose || (mode == CrashEffect::kTear && prng.bernoulli(1, 3))) {
         continue;
       }
       if (write.truncates) {
@@ -205,7 +205,7 @@ class FaultyDisk final : public env::Disk {
         continue;
       }
       uint64_t offset = write.offset;
-      if (mode == Crash::kTear && prng.bernoulli(1, 2)) {
+      if (mode == CrashEffect::kTear && prng.bernoulli(1, 2)) {
         // The write may be torn at any byte, at either end.
         const uint64_t begin = prng.bernoulli(1, 3) ? prng.below(part.size() + 1) : 0;
         part = part.substr(begin, prng.below(part.size() - begin + 1));
@@ -259,14 +259,14 @@ class FaultyFile final : public env::File {
     std::copy_n(node_->bytes.begin() + static_cast<ptrdiff_t>(offset), size, out.begin());
     return size;
   }
-  void write(uint64_t offset, std::vector<std::string_view> pieces, env::Sync sync,
+  void write(uint64_t offset, std::vector<std::string_view> pieces, env::SyncMode sync,
              WriteDone done) override {
     std::string bytes;
     for (const std::string_view piece : pieces) {
       bytes.append(piece);
     }
     Status status = write_now(offset, bytes);
-    if (status.ok() && sync == env::Sync::kData) {
+    if (status.ok() && sync == env::SyncMode::kData) {
       status = disk_.count("sync");
     }
     disk_.loop_.post(lifetime_.guard(
@@ -274,14 +274,15 @@ class FaultyFile final : public env::File {
           if (life != disk_.life_) {
             return;
           }
-          if (status.ok() && sync == env::Sync::kData) {
+          if (status.ok() && sync == env::SyncMode::kData) {
             ++disk_.syncs_;
             FaultyDisk::sync(*node_);
           }
           done(std::move(status));
         }));
   }
-  void write_aside(uint64_t offset, std::string bytes, env::Sync sync, WriteDone done) override {
+  void write_aside(uint64_t offset, std::string bytes, env::SyncMode sync,
+                   WriteDone done) override {
     ASSERT(offset % kBlockBytes == 0 && bytes.size() % kBlockBytes == 0, "whole blocks");
     env::File::write_aside(offset, std::move(bytes), sync, std::move(done));
   }

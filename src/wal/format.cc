@@ -27,7 +27,7 @@ int64_t unzigzag(uint64_t value) {
 // A buffer large enough for the fixed fields of an item, or for the fields of one record.
 using Fields = ShortWriter<128>;
 
-void write_records(const Item& item, Fields& out, std::string& directory) {
+void write_records(const DirectoryItem& item, Fields& out, std::string& directory) {
   out.id(item.first);
   out.id(item.before_term);
   out.varint(item.records.size());
@@ -48,7 +48,7 @@ void write_records(const Item& item, Fields& out, std::string& directory) {
   }
 }
 
-void read_records(Reader& in, Item& item) {
+void read_records(Reader& in, DirectoryItem& item) {
   item.first = in.id<Index>();
   item.before_term = in.id<Term>();
   // A record takes at least 8 bytes: four fields of one byte, and its checksum.
@@ -93,7 +93,7 @@ State read_state(Reader& in) {
   return state;
 }
 
-void read_item_body(Reader& in, Item& item) {
+void read_item_body(Reader& in, DirectoryItem& item) {
   item.kind = static_cast<ItemKind>(in.u8());
   item.suspect = (in.u8() & kFlagSuspect) != 0;
   item.group = in.id<GroupId>();
@@ -202,7 +202,7 @@ uint32_t seed_of(uint64_t log, uint64_t number) {
   return crc32c(std::string_view(bytes, sizeof(bytes)));
 }
 
-void encode_item(const Item& item, uint32_t seed, std::string& directory) {
+void encode_item(const DirectoryItem& item, uint32_t seed, std::string& directory) {
   const size_t begin = directory.size();
   // The checksum and the size are filled in below, when the body is known.
   Fields out;
@@ -240,7 +240,7 @@ void encode_item(const Item& item, uint32_t seed, std::string& directory) {
   std::memcpy(directory.data() + begin, &crc, sizeof(crc));
 }
 
-size_t decode_item(std::string_view bytes, uint32_t seed, Item& item) {
+size_t decode_item(std::string_view bytes, uint32_t seed, DirectoryItem& item) {
   Reader prefix(bytes);
   const uint32_t crc = prefix.u32();
   const size_t size = prefix.u16();
@@ -249,7 +249,7 @@ size_t decode_item(std::string_view bytes, uint32_t seed, Item& item) {
   }
   std::vector<ItemRecord> records = std::move(item.records);  // reuse its capacity
   records.clear();
-  item = Item{};
+  item = DirectoryItem{};
   item.records = std::move(records);
   Reader body(bytes.substr(kItemPrefixBytes, size));
   read_item_body(body, item);
@@ -263,7 +263,7 @@ size_t decode_item(std::string_view bytes, uint32_t seed, Item& item) {
 // A batch stores its directory (the list of its items) twice. Each item is read from whichever copy
 // is intact, so an item is lost only if both of its copies are damaged.
 size_t decode_item(std::span<const std::string_view> copies, size_t offset, uint32_t seed,
-                   Item& item) {
+                   DirectoryItem& item) {
   for (const std::string_view copy : copies) {
     if (offset >= copy.size()) {
       continue;
@@ -377,7 +377,7 @@ BatchScan::BatchScan(const SegmentBytes& segment, const FoundBatch& batch)
   payloads_ = part(bytes, batch.at + header.payloads_at(), header.payload_bytes);
 }
 
-bool BatchScan::next(Item& item) {
+bool BatchScan::next(DirectoryItem& item) {
   item_at_ = next_at_;
   const size_t size = decode_item(copies_, next_at_, seed_, item);
   if (size == 0) {

@@ -96,7 +96,7 @@ struct ItemRecord {
 
 // One element of a batch's directory (its table of contents). It describes a change to one group's
 // log or state.
-struct Item {
+struct DirectoryItem {
   ItemKind kind = ItemKind::kState;
   bool suspect = false;  // this group's log may lack entries at its end
   GroupId group;
@@ -120,22 +120,22 @@ struct Item {
   [[nodiscard]] bool has_state() const {
     return kind == ItemKind::kAppend || kind == ItemKind::kState || kind == ItemKind::kBounds;
   }
-  bool operator==(const Item&) const = default;
+  bool operator==(const DirectoryItem&) const = default;
 };
 
 // Returns the seed for the checksums of the items in batch `number`.
 [[nodiscard]] uint32_t seed_of(uint64_t log, uint64_t number);
 
 // Appends the encoded item to `directory`, the table of contents of a batch.
-void encode_item(const Item& item, uint32_t seed, std::string& directory);
+void encode_item(const DirectoryItem& item, uint32_t seed, std::string& directory);
 // Decodes the item at the start of `bytes` into `item`, whose memory is reused. Returns the item's
 // size, or 0 if it is incomplete or damaged.
-[[nodiscard]] size_t decode_item(std::string_view bytes, uint32_t seed, Item& item);
+[[nodiscard]] size_t decode_item(std::string_view bytes, uint32_t seed, DirectoryItem& item);
 
 // Reads the item at `offset` of a batch's directory. The directory is stored twice, and the item is
 // taken from the first copy in which it is intact.
 [[nodiscard]] size_t decode_item(std::span<const std::string_view> copies, size_t offset,
-                                 uint32_t seed, Item& item);
+                                 uint32_t seed, DirectoryItem& item);
 
 // The rest of this file scans a segment for batches, intact or damaged. Recovery and the dump tool
 // share this code, so it only reports damage and leaves the handling to the caller.
@@ -172,7 +172,7 @@ class BatchScan {
 
   // Reads the next item. Returns false at the end of the directory, or earlier if an item is
   // damaged in both stored copies of the directory; see lost_items().
-  bool next(Item& item);
+  bool next(DirectoryItem& item);
   // Returns the offset in the directory of the item that next() has just read.
   [[nodiscard]] uint32_t item_at() const { return item_at_; }
   [[nodiscard]] uint32_t item_bytes() const { return next_at_ - item_at_; }

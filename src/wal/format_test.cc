@@ -34,8 +34,8 @@ BatchHeader some_header() {
   return header;
 }
 
-Item some_item(Prng& prng, ItemKind kind) {
-  Item item;
+DirectoryItem some_item(Prng& prng, ItemKind kind) {
+  DirectoryItem item;
   item.kind = kind;
   item.suspect = prng.bernoulli(1, 2);
   item.group = GroupId(static_cast<uint32_t>(prng.next()));
@@ -102,9 +102,9 @@ TEST(wal_format, a_header_round_trips_and_any_altered_header_is_refused) {
 
 TEST(wal_format, items_of_every_kind_round_trip) {
   Prng prng(testing::seed(1));
-  Item read;
+  DirectoryItem read;
   for (int i = 0; i < 600; ++i) {
-    const Item item = some_item(prng, kKinds[i % 6]);
+    const DirectoryItem item = some_item(prng, kKinds[i % 6]);
     std::string bytes;
     encode_item(item, 99, bytes);
     ASSERT_EQ(decode_item(bytes, 99, read), bytes.size());
@@ -115,9 +115,9 @@ TEST(wal_format, items_of_every_kind_round_trip) {
 
 TEST(wal_format, any_altered_item_is_refused) {
   Prng prng(testing::seed(2));
-  Item read;
+  DirectoryItem read;
   for (const ItemKind kind : kKinds) {
-    Item item = some_item(prng, kind);
+    DirectoryItem item = some_item(prng, kind);
     if (item.has_records()) {
       item.records.resize(2);
     }
@@ -133,7 +133,7 @@ TEST(wal_format, any_altered_item_is_refused) {
 
 TEST(wal_format, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(3));
-  Item read;
+  DirectoryItem read;
   for (int i = 0; i < 20'000; ++i) {
     SegmentBytes segment;
     segment.number = 1;
@@ -203,7 +203,7 @@ TEST(wal_format, the_golden_logs_are_read) {
   for (const std::string& name : {segment_name(1), segment_name(1) + ".shallow"}) {
     SCOPED_TRACE(name);
     LogFixture log;
-    log.crash(Crash::kLose);
+    log.crash(CrashEffect::kLose);
     std::ifstream in(golden_path(name), std::ios::binary);
     std::ostringstream bytes;
     bytes << in.rdbuf();

@@ -25,7 +25,7 @@ struct Freed : LogFixture {
       wal->compact(GroupId(1), Index(i), Term(1));
     }
     mark();
-    crash(Crash::kLose);
+    crash(CrashEffect::kLose);
   }
   std::string oldest() const { return disk.image().lower_bound("wal/segment-")->first; }
 };
@@ -61,7 +61,7 @@ struct MovedForward : Freed {
     append(2, 3, {"end"}, 3);
     fill(221, 220 + steps);
     mark();
-    crash(Crash::kLose);
+    crash(CrashEffect::kLose);
     image = disk.image();
   }
   void fill(uint64_t first, uint64_t last) {
@@ -72,7 +72,7 @@ struct MovedForward : Freed {
     }
   }
   // True if recovery finds all of group 2 without this batch. Whatever it finds must be correct.
-  bool is_whole_without(const std::string& path, const Span& batch) {
+  bool is_whole_without(const std::string& path, const BatchSpan& batch) {
     auto damaged = image;
     std::fill_n(damaged[path].begin() + static_cast<ptrdiff_t>(batch.begin),
                 batch.end - batch.begin, '\0');
@@ -86,7 +86,7 @@ struct MovedForward : Freed {
       EXPECT_TRUE(found->last < Index(i) || (after - 1)->term == Term(i)) << i << "\n" << notes;
     }
     EXPECT_TRUE(whole || found == nullptr || found->tail_suspect || !found->holes.empty());
-    crash(Crash::kLose);
+    crash(CrashEffect::kLose);
     disk.restore(image);
     return whole;
   }
@@ -102,7 +102,7 @@ TEST(wal_crash, a_lost_batch_never_changes_the_term_of_a_committed_entry) {
       if (segment_number(path.substr(4)) == 0) {
         continue;
       }
-      for (const Span& batch : batches_of(log.disk, path)) {
+      for (const BatchSpan& batch : batches_of(log.disk, path)) {
         SCOPED_TRACE(std::to_string(steps) + " steps, batch " + std::to_string(batch.number));
         lost += log.is_whole_without(path, batch) ? 0 : 1;
       }

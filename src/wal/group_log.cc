@@ -65,7 +65,7 @@ void drop_through(std::vector<Part>& parts, Index index) {
 
 }  // namespace
 
-void GroupLog::append(Index first, Index last, Run run) {
+void GroupLog::append(Index first, Index last, EntryRun run) {
   ASSERT(first > compacted_ && first <= last_.next() && first <= last);
   if (first <= last_) {
     truncate(first);
@@ -76,13 +76,13 @@ void GroupLog::append(Index first, Index last, Run run) {
   grow(last, last_term());
 }
 
-void GroupLog::put(Index first, Index last, Run run) {
+void GroupLog::put(Index first, Index last, EntryRun run) {
   first = std::max(first, compacted_.next());
   if (first > last) {
     return;
   }
   if (first > last_.next()) {
-    runs_.push_back(Run::untold(last_.next()));
+    runs_.push_back(EntryRun::untold(last_.next()));
     grow(first.previous(), last_term());
   }
   if (last > last_) {
@@ -95,13 +95,13 @@ void GroupLog::put(Index first, Index last, Run run) {
   replace_runs(last, run);
 }
 
-void GroupLog::replace_runs(Index last, Run run) {
+void GroupLog::replace_runs(Index last, EntryRun run) {
   // A run is a range of entries that are stored together, and only its total size is known. The new
   // run may cover only part of an old run, whose size (`bytes`) must still be counted exactly once.
   // If a remainder of the old run precedes the new run, that remainder keeps the whole size. If
   // not, the remainder after the new run gets it.
   const size_t over = run_of(last);
-  const Run cut = runs_[over];
+  const EntryRun cut = runs_[over];
   for (size_t i = over; runs_[i].first >= run.first; --i) {
     bytes_ -= runs_[i].bytes;
     if (i == 0) {
@@ -112,7 +112,7 @@ void GroupLog::replace_runs(Index last, Run run) {
   assign(runs_, last, last_, run);
   bytes_ += run.bytes;
   if (rest) {
-    Run& remains = runs_[run_of(last.next())];
+    EntryRun& remains = runs_[run_of(last.next())];
     remains.bytes = cut.first >= run.first ? cut.bytes : 0;
     bytes_ += remains.bytes;
   }
@@ -155,7 +155,7 @@ void GroupLog::set_last(Index last, Term term) {
     truncate(last.next());
   }
   if (last > last_ || runs_.back().is_untold()) {
-    put(last, last, Run{});
+    put(last, last, EntryRun{});
   }
   set_term(known.next(), last, term);
 }
@@ -169,7 +169,7 @@ void GroupLog::compact(Index index, Term term) {
   if (index >= last_) {
     last_ = index;
     bytes_ = 0;
-    std::vector<Run>().swap(runs_);
+    std::vector<EntryRun>().swap(runs_);
     std::vector<TermRun>().swap(terms_);
     return;
   }
@@ -211,8 +211,8 @@ Index GroupLog::end_of(size_t run) const {
   return last_;
 }
 
-std::vector<Hole> GroupLog::holes() const {
-  std::vector<Hole> holes;
+std::vector<LogHole> GroupLog::holes() const {
+  std::vector<LogHole> holes;
   for (size_t i = 0; i < runs_.size(); ++i) {
     if (!runs_[i].hole()) {
       continue;

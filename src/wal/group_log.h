@@ -3,8 +3,8 @@
 // term of each entry, and the batch that holds each entry. It does no I/O.
 //
 // A batch on disk consists of items, and one item can hold several consecutive entries. The index
-// has one element (a Run) per item, not per entry. To locate a single entry, the reader decodes its
-// item. An idle group costs about 300 bytes.
+// has one element (an EntryRun) per item, not per entry. To locate a single entry, the reader
+// decodes its item. An idle group costs about 300 bytes.
 //
 // Invariants (check() verifies them; the tests call it after each step):
 //   1. compacted <= last.
@@ -21,8 +21,8 @@
 
 namespace quorate::wal {
 
-struct Run {
-  static Run untold(Index first) { return {first, 0, 1, 0}; }
+struct EntryRun {
+  static EntryRun untold(Index first) { return {first, 0, 1, 0}; }
 
   Index first;
   uint64_t batch = 0;  // the number of the batch with these entries; 0 if they are lost (a hole)
@@ -38,11 +38,11 @@ class GroupLog {
 
   // Records that the entries first..last are stored at the location `run`. All old entries from
   // `first` on are dropped. REQUIRES: compacted < first <= last() + 1.
-  void append(Index first, Index last, Run run);
+  void append(Index first, Index last, EntryRun run);
   // Records that the entries first..last are stored at the location `run`, and keeps all other
   // entries. Extends the log if necessary. Any entries between the old end and `first` are marked
-  // as lost, with an unknown term (Run::untold). Compacted indexes are ignored.
-  void put(Index first, Index last, Run run);
+  // as lost, with an unknown term (EntryRun::untold). Compacted indexes are ignored.
+  void put(Index first, Index last, EntryRun run);
   void set_term(Index first, Index last, Term term);
   // Makes the log end at index `last`, whose term is `term`. A longer log is truncated. A shorter
   // log is extended with lost entries (a hole), of which only `last` has a known term.
@@ -57,13 +57,13 @@ class GroupLog {
   [[nodiscard]] Index last() const { return last_; }
   [[nodiscard]] Term term_at(Index index) const;
   [[nodiscard]] Term last_term() const { return term_at(last_); }
-  [[nodiscard]] const std::vector<Run>& runs() const { return runs_; }
+  [[nodiscard]] const std::vector<EntryRun>& runs() const { return runs_; }
   // Returns the position in runs() of the range that contains this entry. REQUIRES: compacted <
   // index <= last.
   [[nodiscard]] size_t run_of(Index index) const;
   [[nodiscard]] Index end_of(size_t run) const;
   [[nodiscard]] bool hole_at(Index index) const { return runs_[run_of(index)].hole(); }
-  [[nodiscard]] std::vector<Hole> holes() const;
+  [[nodiscard]] std::vector<LogHole> holes() const;
   [[nodiscard]] std::vector<TermRun> terms() const;
   [[nodiscard]] uint64_t bytes() const { return bytes_; }
   void check() const;
@@ -71,7 +71,7 @@ class GroupLog {
  private:
   void truncate(Index index);
   void grow(Index last, Term term);
-  void replace_runs(Index last, Run run);
+  void replace_runs(Index last, EntryRun run);
 
   GroupId group_;
   State state_;
@@ -79,7 +79,7 @@ class GroupLog {
   Term compacted_term_;
   Index last_;
   uint64_t bytes_ = 0;
-  std::vector<Run> runs_;
+  std::vector<EntryRun> runs_;
   std::vector<TermRun> terms_;
 };
 

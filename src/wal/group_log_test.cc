@@ -27,7 +27,7 @@ void expect_same(const GroupLog& log, const Expected& expected) {
     ASSERT_EQ(log.term_at(Index(i)).value(), term) << "entry " << i;
   }
   uint64_t holes = 0;
-  for (const Hole& hole : log.holes()) {
+  for (const LogHole& hole : log.holes()) {
     holes += hole.last - hole.first + 1;
   }
   const auto count = std::count_if(expected.entries.begin(), expected.entries.end(),

@@ -18,7 +18,7 @@ namespace {
 // Returns true if read errors during recovery may have hidden entries of a group that has no other
 // replica. The caller must then refuse to open the log. Opening would mark those entries as
 // permanently lost, although the errors may be temporary.
-bool may_come_back(const Recovered& recovered, const Options& options,
+bool may_come_back(const RecoveredLog& recovered, const Options& options,
                    std::span<const RecoveredGroup> groups) {
   return recovered.unreadable && options.is_alone != nullptr &&
          std::any_of(groups.begin(), groups.end(), [&](const RecoveredGroup& group) {
@@ -98,7 +98,7 @@ size_t item_size(std::string_view bytes) {
 
 // Reads and decodes the item at file offset `at`, which lies in either copy of a batch's directory
 // (its list of items).
-Status read_item(env::File& file, uint64_t at, uint32_t seed, Item& item) {
+Status read_item(env::File& file, uint64_t at, uint32_t seed, DirectoryItem& item) {
   const Status bad = {Code::kCorrupted, "the metadata of a log entry cannot be read"};
   std::string bytes(kItemGuessBytes, '\0');
   const auto read = [&] { return file.read(at, bytes); };
@@ -136,15 +136,15 @@ void clear_and_trim(std::string& bytes) {
 
 }  // namespace
 
-Result<Wal::Opened> Wal::open(env::Disk& disk, env::Clock& clock, env::Timer& timer,
-                              const Options& options) {
+Result<Wal::OpenResult> Wal::open(env::Disk& disk, env::Clock& clock, env::Timer& timer,
+                                  const Options& options) {
   if (options.segment_bytes == 0 || options.segment_bytes > limits::kWalSegmentBytesMax) {
     return Status{Code::kInvalidArgument, "segment_bytes must be between 1 byte and 1 GiB"};
   }
   RETURN_IF_ERROR(disk.make_directory(options.directory));
   auto recovered = recover(disk, options);
   RETURN_IF_ERROR(recovered);
-  Opened opened;
+  OpenResult opened;
   opened.notes = recovered->notes;
   opened.damages = recovered->damages;
   opened.groups_unknown = recovered->groups_unknown;
@@ -184,7 +184,7 @@ Log::~Log() {
 // disk. The kernel considers those pages clean, so a sync alone would not write them.
 static Status write_again(Segment& segment, uint64_t durable) {
   for (size_t i = segment.places.size(); i > 0 && segment.first_batch + i > durable + 1; --i) {
-    const Place& place = segment.places[i - 1];
+    const BatchLayout& place = segment.places[i - 1];
     if (place.directory_bytes == 0) {
       continue;  // recovery could not read this batch
     }
@@ -200,7 +200,7 @@ static Status write_again(Segment& segment, uint64_t durable) {
   return Status::success();
 }
 
-void Log::adopt(Recovered& recovered) {
+void Log::adopt(RecoveredLog& recovered) {
   const auto wall = static_cast<uint64_t>(clock_.wall().micros());
   if (recovered.log != 0) {
     log_ = recovered.log;
@@ -232,7 +232,7 @@ void Log::adopt(Recovered& recovered) {
   }
 }
 
-Status Log::begin(const Recovered& recovered) {
+Status Log::begin(const RecoveredLog& recovered) {
   for (const std::string& name : recovered.garbage) {
     RETURN_IF_ERROR(disk_.remove(options_.directory + "/" + name));
   }
@@ -283,7 +283,7 @@ PinnedGroup& Log::group_of(GroupId id) {
 // Each change to a group's log or state is described by an item in a batch's table of contents.
 // Initializes item_ with the current state of `group`. The caller completes it and then calls
 // add_item(), which adds it to the open batch.
-Item& Log::start_item(PinnedGroup& group, ItemKind kind) {
+DirectoryItem& Log::start_item(PinnedGroup& group, ItemKind kind) {
   item_.kind = kind;
   item_.suspect = group.suspect;
   item_.group = group.log.group();
@@ -411,7 +411,7 @@ void Log::append_records(PinnedGroup& group, ItemKind kind, std::span<const Reco
       ++count;
     }
     make_room(bytes + 2 * kItemFixedBytesMax);
-    Item& item = start_item(group, kind);
+    DirectoryItem& item = start_item(group, kind);
     item.first = records.front().index;
     item.before_term = group.log.term_at(
         std::max(group.log.compacted(), std::min(item.first.previous(), group.log.last())));
@@ -424,7 +424,7 @@ void Log::append_records(PinnedGroup& group, ItemKind kind, std::span<const Reco
     }
     const uint64_t number = open_->batch.number();
     const Index last = item.first + (count - 1);
-    const Run run{item.first, number, add_item(group), static_cast<uint32_t>(bytes)};
+    const EntryRun run{item.first, number, add_item(group), static_cast<uint32_t>(bytes)};
     if (kind == ItemKind::kAppend) {
       group.log.append(item.first, last, run);
     } else {
@@ -485,7 +485,7 @@ void Log::restate(PinnedGroup& group) {
   make_room(kItemFixedBytesMax);
   start_item(group, ItemKind::kBounds);
   add_item(group);
-  for (const Hole& hole : group.log.holes()) {
+  for (const LogHole& hole : group.log.holes()) {
     Index first = hole.first;
     while (first <= hole.last) {
       Index last = first;
@@ -494,7 +494,7 @@ void Log::restate(PinnedGroup& group) {
         ++last;
       }
       make_room(kItemFixedBytesMax);
-      Item& item = start_item(group, ItemKind::kMissing);
+      DirectoryItem& item = start_item(group, ItemKind::kMissing);
       item.first = first;
       item.last_term = term;
       item.count = last - first + 1;
@@ -524,7 +524,7 @@ uint64_t Log::bytes_through(GroupId id, Index index) const {
     return 0;
   }
   uint64_t bytes = group->log.bytes();
-  const std::vector<Run>& runs = group->log.runs();
+  const std::vector<EntryRun>& runs = group->log.runs();
   for (auto run = runs.rbegin(); run != runs.rend() && run->first > index; ++run) {
     bytes -= run->bytes;
   }
@@ -611,7 +611,8 @@ void Log::start_write() {
   }
   const bool sync = sync_due_ || (options_.sync == SyncPolicy::kAlways && !flying_->batch.empty());
   mark_due_ = sync_due_ = false;
-  const auto how = sync && !MUTANT(flush_answers_before_sync) ? env::Sync::kData : env::Sync::kNone;
+  const auto how =
+      sync && !MUTANT(flush_answers_before_sync) ? env::SyncMode::kData : env::SyncMode::kNone;
   Segment& segment = segments_.newest();
   segment.file->write(segment.places.back().at, std::move(pieces).value(), how,
                       [this, sync](Status status) { on_written(std::move(status), sync); });
@@ -768,7 +769,7 @@ void Log::finish_waiting() {
 void Log::fail(Status status) {
   failed_ = std::move(status);
   std::vector<FlushDone> done;
-  for (Waiting& waiting : waiting_) {
+  for (FlushWaiter& waiting : waiting_) {
     done.push_back(std::move(waiting.done));
   }
   waiting_.clear();
@@ -816,8 +817,8 @@ void Log::on_timer() {
 // Entries are read from their batch if it is still in memory. Otherwise they are read from the
 // segment file, and their checksums are verified.
 
-Log::Where Log::where_is(uint64_t batch) {
-  Where where;
+Log::BatchAddress Log::where_is(uint64_t batch) {
+  BatchAddress where;
   if (open_->batch.number() == batch) {
     where.batch = &open_->batch;
   } else if (flying_ != nullptr && flying_->batch.number() == batch) {
@@ -833,7 +834,7 @@ Log::Where Log::where_is(uint64_t batch) {
   return where;
 }
 
-Status Log::load_item(const Where& where, const Run& run, Item& item) {
+Status Log::load_item(const BatchAddress& where, const EntryRun& run, DirectoryItem& item) {
   const Status bad = {Code::kCorrupted, "the metadata of a log entry cannot be read"};
   if (where.batch != nullptr) {
     if (where.batch->read_item(run.item, item) == 0) {
@@ -845,7 +846,7 @@ Status Log::load_item(const Where& where, const Run& run, Item& item) {
     return bad;
   }
   env::File& file = *where.segment->file;
-  const Place& place = where.segment->places[run.batch - where.segment->first_batch];
+  const BatchLayout& place = where.segment->places[run.batch - where.segment->first_batch];
   const uint32_t seed = seed_of(log_, run.batch);
   const uint64_t first_copy = uint64_t{place.at} + kHeaderBytes + run.item;
   const uint64_t other_copy = first_copy + place.directory_bytes + place.payload_bytes;
@@ -861,11 +862,11 @@ Status Log::load_item(const Where& where, const Run& run, Item& item) {
 }
 
 // Reads payload bytes of a batch without verifying their checksums. May return fewer than `bytes`.
-Result<Buffer> Log::load_payloads(const Where& where, uint64_t batch, uint32_t offset,
+Result<Buffer> Log::load_payloads(const BatchAddress& where, uint64_t batch, uint32_t offset,
                                   uint32_t bytes) {
   std::string out(bytes, '\0');
   if (bytes > 0) {
-    const Place& place = where.segment->places[batch - where.segment->first_batch];
+    const BatchLayout& place = where.segment->places[batch - where.segment->first_batch];
     const uint64_t at = uint64_t{place.at} + kHeaderBytes + place.directory_bytes + offset;
     const auto got = read_persistently([&] { return where.segment->file->read(at, out); });
     RETURN_IF_ERROR(got);
@@ -876,7 +877,7 @@ Result<Buffer> Log::load_payloads(const Where& where, uint64_t batch, uint32_t o
 
 // Reads the records of `item` in the half-open `range`, with one read for all payloads. If that
 // fails, each is read separately, so that a bad sector only loses the entry in it.
-Status Log::load_records(const Where& where, uint64_t batch, const Item& item,
+Status Log::load_records(const BatchAddress& where, uint64_t batch, const DirectoryItem& item,
                          std::pair<size_t, size_t> range, std::vector<Record>& out) {
   const auto add = [&](size_t i, Buffer payload) {
     const ItemRecord& record = item.records[i];
@@ -912,12 +913,12 @@ Status Log::load_records(const Where& where, uint64_t batch, const Item& item,
 
 Status Log::read_run(PinnedGroup& group, std::pair<Index, Index> range, size_t& bytes_left,
                      std::vector<Record>& out) {
-  const Run run = group.log.runs()[group.log.run_of(range.first)];
+  const EntryRun run = group.log.runs()[group.log.run_of(range.first)];
   if (run.hole()) {
     return {Code::kCorrupted, "the entry is in a damaged part of the log"};
   }
-  const Where where = where_is(run.batch);
-  Item item;
+  const BatchAddress where = where_is(run.batch);
+  DirectoryItem item;
   Status status = load_item(where, run, item);
   if (!status.ok()) {
     return lose_entry(group, range.first, std::move(status));
@@ -959,7 +960,7 @@ Status Log::lose_entry(PinnedGroup& group, Index index, Status why) {
   if (why.code() == Code::kUnavailable && (!begun_ || is_alone())) {
     return why;
   }
-  group.log.put(index, index, Run{});
+  group.log.put(index, index, EntryRun{});
   if (failed_.ok()) {
     restate(group);
   }
@@ -1002,7 +1003,7 @@ Result<std::vector<Record>> Log::read(GroupId id, Index first, Index last, size_
 void Log::pin(PinnedGroup& group) {
   constexpr uint64_t kNone = std::numeric_limits<uint64_t>::max();
   uint64_t by_entries = kNone;
-  for (const Run& run : group.log.runs()) {
+  for (const EntryRun& run : group.log.runs()) {
     if (!run.hole()) {
       by_entries = std::min(by_entries, run.batch);
     }
@@ -1128,7 +1129,7 @@ bool Log::rewrite(PinnedGroup& group, Segment& segment, uint64_t& budget) {
     // until a snapshot compacts that entry.
     return false;
   }
-  const auto in_segment = [&](const Run& run) {
+  const auto in_segment = [&](const EntryRun& run) {
     return !run.hole() && segments_.of_batch(run.batch) == &segment;
   };
   while (budget > 0) {
@@ -1193,7 +1194,7 @@ uint32_t Batch::add_payload(const Buffer& payload) {
   return offset;
 }
 
-uint32_t Batch::add_item(const Item& item) {
+uint32_t Batch::add_item(const DirectoryItem& item) {
   const auto offset = static_cast<uint32_t>(directory_.size());
   encode_item(item, seed_, directory_);
   ++items_;
@@ -1213,7 +1214,7 @@ std::vector<std::string_view> Batch::seal(BatchHeader& header) {
   if (!directory_.empty()) {
     bytes.emplace_back(directory_);
   }
-  for (const Piece& piece : pieces_) {
+  for (const WriteChunk& piece : pieces_) {
     if (piece.buffer.empty()) {
       bytes.push_back(std::string_view(small_).substr(piece.small_at, piece.bytes));
     } else {
@@ -1227,7 +1228,7 @@ std::vector<std::string_view> Batch::seal(BatchHeader& header) {
   return bytes;
 }
 
-size_t Batch::read_item(uint32_t offset, Item& item) const {
+size_t Batch::read_item(uint32_t offset, DirectoryItem& item) const {
   return decode_item(std::string_view(directory_).substr(offset), seed_, item);
 }
 
@@ -1236,7 +1237,7 @@ Buffer Batch::read_payload(uint32_t offset, uint32_t bytes) const {
     return {};
   }
   auto piece = std::upper_bound(pieces_.begin(), pieces_.end(), offset,
-                                [](uint32_t at, const Piece& p) { return at < p.offset; });
+                                [](uint32_t at, const WriteChunk& p) { return at < p.offset; });
   ASSERT(piece != pieces_.begin());
   --piece;
   const size_t skip = offset - piece->offset;

@@ -50,14 +50,14 @@ class Batch {
   // describe several log entries, whose payloads must be added consecutively.
   uint32_t add_payload(const Buffer& payload);
   // Adds an item to the batch's directory (its table of contents), and returns its offset there.
-  uint32_t add_item(const Item& item);
+  uint32_t add_item(const DirectoryItem& item);
 
   // Completes `header` and returns the byte ranges to write, in order: header, directory, payloads,
   // directory again, header again. The copies protect against disk damage. The ranges are valid
   // until reset().
   [[nodiscard]] std::vector<std::string_view> seal(BatchHeader& header);
 
-  [[nodiscard]] size_t read_item(uint32_t offset, Item& item) const;
+  [[nodiscard]] size_t read_item(uint32_t offset, DirectoryItem& item) const;
   [[nodiscard]] Buffer read_payload(uint32_t offset, uint32_t bytes) const;
 
   [[nodiscard]] uint64_t number() const { return number_; }
@@ -69,7 +69,7 @@ class Batch {
   }
 
  private:
-  struct Piece {
+  struct WriteChunk {
     uint32_t offset;  // from the start of the batch's payloads
     uint32_t bytes;
     size_t small_at;  // the offset in small_, if the bytes were copied there (`buffer` is empty)
@@ -82,7 +82,7 @@ class Batch {
   uint64_t payload_bytes_ = 0;
   std::string directory_;
   std::string small_;
-  std::vector<Piece> pieces_;
+  std::vector<WriteChunk> pieces_;
   std::string head_;
   std::string tail_;
 };
@@ -114,10 +114,10 @@ class Log final : public Wal {
   ~Log() override;
 
   // Takes over the result of recovery. Writes nothing yet, but entries can be read from now on.
-  void adopt(Recovered& recovered);
+  void adopt(RecoveredLog& recovered);
   // Removes obsolete files, syncs what recovery has read, and writes the first batch of a new
   // segment. Blocks.
-  [[nodiscard]] Status begin(const Recovered& recovered);
+  [[nodiscard]] Status begin(const RecoveredLog& recovered);
 
   void append(GroupId group, const State* state, std::span<const Record> records) override;
   void fetch_ahead(GroupId group) const override;
@@ -143,11 +143,11 @@ class Log final : public Wal {
     uint32_t oldest = 1;
     std::vector<PinnedGroup*> touched;  // groups with items in the batch; null if removed
   };
-  struct Waiting {
+  struct FlushWaiter {
     uint64_t number;
     FlushDone done;
   };
-  struct Where {
+  struct BatchAddress {
     const Batch* batch = nullptr;  // set if the batch is still in memory
     Segment* segment = nullptr;    // otherwise the segment that holds it
   };
@@ -157,7 +157,7 @@ class Log final : public Wal {
   PinnedGroup& group_of(GroupId id);
   PinnedGroup* find(GroupId id) const;
   std::unique_ptr<PinnedGroup>& place_of(GroupId id);
-  Item& start_item(PinnedGroup& group, ItemKind kind);
+  DirectoryItem& start_item(PinnedGroup& group, ItemKind kind);
   uint32_t add_item(PinnedGroup& group);
   void make_room(uint64_t bytes);
   void append_state(PinnedGroup& group);
@@ -181,12 +181,14 @@ class Log final : public Wal {
   void on_timer();
 
   // Reading back.
-  [[nodiscard]] Where where_is(uint64_t batch);
-  [[nodiscard]] Status load_item(const Where& where, const Run& run, Item& item);
-  [[nodiscard]] Result<Buffer> load_payloads(const Where& where, uint64_t batch, uint32_t offset,
-                                             uint32_t bytes);
-  [[nodiscard]] Status load_records(const Where& where, uint64_t batch, const Item& item,
-                                    std::pair<size_t, size_t> range, std::vector<Record>& out);
+  [[nodiscard]] BatchAddress where_is(uint64_t batch);
+  [[nodiscard]] Status load_item(const BatchAddress& where, const EntryRun& run,
+                                 DirectoryItem& item);
+  [[nodiscard]] Result<Buffer> load_payloads(const BatchAddress& where, uint64_t batch,
+                                             uint32_t offset, uint32_t bytes);
+  [[nodiscard]] Status load_records(const BatchAddress& where, uint64_t batch,
+                                    const DirectoryItem& item, std::pair<size_t, size_t> range,
+                                    std::vector<Record>& out);
   [[nodiscard]] Status read_run(PinnedGroup& group, std::pair<Index, Index> range,
                                 size_t& bytes_left, std::vector<Record>& out);
   [[nodiscard]] Status lose_entry(PinnedGroup& group, Index index, Status why);
@@ -232,7 +234,7 @@ class Log final : public Wal {
   // flying_known_ of the last written batch. Once that batch is synced, both batches described
   // above are on disk for the segments before this number, so they can be freed.
   uint32_t written_known_ = 1;
-  std::deque<Waiting> waiting_;
+  std::deque<FlushWaiter> waiting_;
   std::vector<FlushDone> deferred_;
   Status failed_;
   bool begun_ = false;
@@ -242,7 +244,7 @@ class Log final : public Wal {
   Instant last_write_;
   bool mark_due_ = false;  // write even an empty batch, to record that the previous one is durable
   bool sync_due_ = false;
-  Item item_;  // the item being built; reused to avoid allocations
+  DirectoryItem item_;  // the item being built; reused to avoid allocations
   Stats stats_;
   ObjectLifetime lifetime_;
 };

@@ -25,17 +25,17 @@ inline std::string shown(std::string_view payload) {
 }
 
 // The position of a batch in its segment file.
-struct Span {
+struct BatchSpan {
   uint64_t number;
   uint64_t begin;
   uint64_t end;
 };
 
-inline std::vector<Span> batches_of(FaultyDisk& disk, const std::string& path) {
+inline std::vector<BatchSpan> batches_of(FaultyDisk& disk, const std::string& path) {
   SegmentBytes segment;
   segment.number = static_cast<uint32_t>(std::stoul(path.substr(path.rfind('-') + 1)));
   segment.bytes = disk.node(path).bytes;
-  std::vector<Span> spans;
+  std::vector<BatchSpan> spans;
   uint64_t at = 0;
   while (const auto found = next_batch(segment, 0, at)) {
     spans.push_back({found->header.number, found->at, found->end()});
@@ -75,12 +75,12 @@ struct LogFixture {
       }
     }
   }
-  void crash(Crash mode) {
+  void crash(CrashEffect mode) {
     wal.reset();
     loop.forget();
     disk.crash(mode, prng);
   }
-  void restart(Crash mode = Crash::kLose) {
+  void restart(CrashEffect mode = CrashEffect::kLose) {
     crash(mode);
     open();
   }

@@ -56,7 +56,7 @@ class ModelRun {
   void rot() {
     log_.wal->flush([](Status) {});
     log_.loop.advance(Duration::seconds(1));
-    log_.crash(Crash::kKeep);
+    log_.crash(CrashEffect::kKeep);
     for (auto& [path, node] : log_.disk.names()) {
       // Keep the flips sparse, so that both copies of a header are not lost at once.
       const size_t flips =
@@ -71,7 +71,7 @@ class ModelRun {
       for (const auto& [id, group] : model()) {
         check_rotten(id, group);
       }
-      log_.crash(Crash::kLose);
+      log_.crash(CrashEffect::kLose);
     }
   }
 
@@ -147,7 +147,8 @@ class ModelRun {
     }
   }
   void crash() {
-    const Crash modes[] = {Crash::kKeep, Crash::kLose, Crash::kTear, Crash::kTear};
+    const CrashEffect modes[] = {CrashEffect::kKeep, CrashEffect::kLose, CrashEffect::kTear,
+                                 CrashEffect::kTear};
     log_.restart(modes[prng_.below(4)]);
     ASSERT_TRUE(log_.opened.ok()) << log_.opened.to_string();
     Model found;
@@ -169,7 +170,7 @@ class ModelRun {
   static std::string describe(const RecoveredGroup& group) {
     std::string text = "compacted " + std::to_string(group.compacted.value()) + " last " +
                        std::to_string(group.last.value()) + (group.tail_suspect ? " suspect" : "");
-    for (const Hole& hole : group.holes) {
+    for (const LogHole& hole : group.holes) {
       text +=
           " hole " + std::to_string(hole.first.value()) + ".." + std::to_string(hole.last.value());
     }

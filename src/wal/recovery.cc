@@ -46,20 +46,20 @@ class Replay {
 
  private:
   // The position of an item: its batch, and its offset and size in the directory.
-  struct Source {
+  struct ItemLocation {
     uint64_t batch;
     uint32_t item;
     uint32_t item_bytes;
   };
 
-  void apply_item(const Item& item, Source source, const BatchScan& scan);
-  RebuiltGroup& group_of(const Item& item, uint64_t batch);
+  void apply_item(const DirectoryItem& item, ItemLocation source, const BatchScan& scan);
+  RebuiltGroup& group_of(const DirectoryItem& item, uint64_t batch);
   void doubt(RebuiltGroup& group, Index last, Term term);
   static void bound_guesses(GroupLog& log);
   static void cut_guesses(RebuiltGroup& group);
   static void cut_before(RebuiltGroup& group, Index first);
-  void apply_append(RebuiltGroup& group, const Item& item, Source source);
-  void apply_records(RebuiltGroup& group, const Item& item, const BatchScan& scan);
+  void apply_append(RebuiltGroup& group, const DirectoryItem& item, ItemLocation source);
+  void apply_records(RebuiltGroup& group, const DirectoryItem& item, const BatchScan& scan);
 
   std::vector<uint8_t> kinds_kept_;
   bool verify_ = true;  // true if the current batch has a bad payload, so each must be checked
@@ -67,7 +67,7 @@ class Replay {
   std::map<GroupId, RebuiltGroup> groups_;
 };
 
-uint32_t cost_of(const Item& item, uint32_t item_bytes) {
+uint32_t cost_of(const DirectoryItem& item, uint32_t item_bytes) {
   uint64_t bytes = 2 * uint64_t{item_bytes};
   for (const ItemRecord& record : item.records) {
     bytes += record.bytes;
@@ -78,7 +78,7 @@ uint32_t cost_of(const Item& item, uint32_t item_bytes) {
 BatchCheck check_batch(const SegmentBytes& segment, const FoundBatch& batch) {
   BatchCheck check;
   BatchScan scan(segment, batch);
-  Item item;
+  DirectoryItem item;
   bool one_bit_each = true;
   while (scan.next(item)) {
     for (size_t i = 0; i < item.records.size(); ++i) {
@@ -106,7 +106,7 @@ BatchCheck check_batch(const SegmentBytes& segment, const FoundBatch& batch) {
 void Replay::apply(const SegmentBytes& segment, const FoundBatch& batch, const BatchCheck& check) {
   verify_ = !check.bad.empty();
   BatchScan scan(segment, batch);
-  Item item;
+  DirectoryItem item;
   while (scan.next(item)) {
     apply_item(item, {batch.header.number, scan.item_at(), scan.item_bytes()}, scan);
   }
@@ -119,13 +119,13 @@ void Replay::lose_batches(uint64_t first) {
   for (auto& [id, group] : groups_) {
     group.uncertain = true;
     // A lost item is normally detected because the group's next item points back to its batch
-    // (Item::back). That fails if the group also has a readable item in the same batch. Batch
-    // `first` may be partly readable, so assume a loss for each group with an item there.
+    // (DirectoryItem::back). That fails if the group also has a readable item in the same batch.
+    // Batch `first` may be partly readable, so assume a loss for each group with an item there.
     group.missed = group.missed || group.last_batch >= first;
   }
 }
 
-RebuiltGroup& Replay::group_of(const Item& item, uint64_t batch) {
+RebuiltGroup& Replay::group_of(const DirectoryItem& item, uint64_t batch) {
   const auto known = groups_.find(item.group);
   if (known != groups_.end() && (item.back == 0 || item.life != known->second.life)) {
     groups_.erase(known);  // the group was recreated, and its kRemove was lost
@@ -150,8 +150,8 @@ RebuiltGroup& Replay::group_of(const Item& item, uint64_t batch) {
 void Replay::doubt(RebuiltGroup& group, Index last, Term term) {
   const Index from = std::max(group.log.state().commit, group.log.compacted()).next();
   if (from <= last) {
-    group.log.put(from, last, Run::untold(from));
-    group.log.put(last, last, Run{});
+    group.log.put(from, last, EntryRun::untold(from));
+    group.log.put(last, last, EntryRun{});
     group.log.set_term(last, last, term);
   }
 }
@@ -162,7 +162,7 @@ void Replay::doubt(RebuiltGroup& group, Index last, Term term) {
 // same leader as the entry after the gap, so it must be the lost entry. An older term could match
 // an entry that was never committed.
 void Replay::bound_guesses(GroupLog& log) {
-  const std::vector<Run> runs = log.runs();
+  const std::vector<EntryRun> runs = log.runs();
   for (size_t i = runs.size(); i > 0; --i) {
     const Index last = log.end_of(i - 1);
     if (runs[i - 1].is_untold() && last < log.last()) {
@@ -176,7 +176,7 @@ void Replay::bound_guesses(GroupLog& log) {
 // would refuse for ever to replace that committed entry with the leader's. After the truncation,
 // the replica is suspect (may not vote) until a leader has brought it up to date.
 void Replay::cut_guesses(RebuiltGroup& group) {
-  for (const Run& run : group.log.runs()) {
+  for (const EntryRun& run : group.log.runs()) {
     const Term guess = group.log.term_at(run.first);
     const bool certain = guess <= Term(1) || guess == group.log.term_at(run.first.previous());
     if (run.is_untold() && !certain && run.first <= group.log.state().commit) {
@@ -188,7 +188,7 @@ void Replay::cut_guesses(RebuiltGroup& group) {
   // term, this or an earlier recovery has guessed the hole's term too high. Truncate the log before
   // such a hole.
   const std::vector<TermRun> runs = group.log.terms();
-  for (const Hole& hole : group.log.holes()) {
+  for (const LogHole& hole : group.log.holes()) {
     const Term guess = group.log.term_at(hole.first);
     const bool belied = std::any_of(runs.begin(), runs.end(), [&](const TermRun& run) {
       return run.first > hole.first && run.term < guess;
@@ -215,7 +215,7 @@ std::map<GroupId, RebuiltGroup> Replay::take_groups() {
   return std::move(groups_);
 }
 
-void Replay::apply_item(const Item& item, Source source, const BatchScan& scan) {
+void Replay::apply_item(const DirectoryItem& item, ItemLocation source, const BatchScan& scan) {
   if (item.kind == ItemKind::kRemove) {
     groups_.erase(item.group);
     return;
@@ -235,13 +235,13 @@ void Replay::apply_item(const Item& item, Source source, const BatchScan& scan) 
     group.log.set_state(item.state);
     group.state_batch = source.batch;
   }
-  const Run run{item.first, source.batch, source.item, cost_of(item, source.item_bytes)};
+  const EntryRun run{item.first, source.batch, source.item, cost_of(item, source.item_bytes)};
   const Index last = item.count == 0 ? item.first : item.first + (item.count - 1);
   switch (item.kind) {
     case ItemKind::kAppend: apply_append(group, item, source); break;
     case ItemKind::kPut: group.log.put(item.first, last, run); break;
     case ItemKind::kMissing:
-      group.log.put(item.first, last, Run{});
+      group.log.put(item.first, last, EntryRun{});
       group.log.set_term(item.first, last, item.last_term);
       break;
     case ItemKind::kBounds:
@@ -255,7 +255,7 @@ void Replay::apply_item(const Item& item, Source source, const BatchScan& scan) 
   }
 }
 
-void Replay::apply_append(RebuiltGroup& group, const Item& item, Source source) {
+void Replay::apply_append(RebuiltGroup& group, const DirectoryItem& item, ItemLocation source) {
   GroupLog& log = group.log;
   if (item.first <= log.compacted()) {
     return;  // ignore an append at a compacted index; Log::append() never writes one
@@ -267,13 +267,13 @@ void Replay::apply_append(RebuiltGroup& group, const Item& item, Source source) 
   }
   std::erase_if(group.marked, [&](Index index) { return index >= item.first; });
   log.append(item.first, item.first + (item.count - 1),
-             Run{item.first, source.batch, source.item, cost_of(item, source.item_bytes)});
+             EntryRun{item.first, source.batch, source.item, cost_of(item, source.item_bytes)});
 }
 
 // Records the term of each entry of the item, marks entries with a bad payload as lost, and lists
 // the entries that the node needs at startup (kinds_kept_: membership changes). The caller has
 // already recorded their location.
-void Replay::apply_records(RebuiltGroup& group, const Item& item, const BatchScan& scan) {
+void Replay::apply_records(RebuiltGroup& group, const DirectoryItem& item, const BatchScan& scan) {
   for (size_t i = 0; i < item.records.size(); ++i) {
     const ItemRecord& record = item.records[i];
     const Index index = item.first + i;
@@ -282,7 +282,7 @@ void Replay::apply_records(RebuiltGroup& group, const Item& item, const BatchSca
     }
     group.log.set_term(index, index, record.term);
     if (verify_ && !scan.payload_good(record)) {
-      group.log.put(index, index, Run{});
+      group.log.put(index, index, EntryRun{});
     }
     const bool kept =
         std::find(kinds_kept_.begin(), kinds_kept_.end(), record.kind) != kinds_kept_.end();
@@ -308,7 +308,7 @@ class Recovery {
   Recovery(env::Disk& disk, const Options& options)
       : disk_(disk), options_(options), replay_(options.kinds_kept) {}
 
-  Result<Recovered> run() {
+  Result<RecoveredLog> run() {
     RETURN_IF_ERROR(list());
     RETURN_IF_ERROR(find_evidence());
     if (out_.log == 0) {
@@ -354,7 +354,7 @@ class Recovery {
 
   env::Disk& disk_;
   const Options& options_;
-  Recovered out_;
+  RecoveredLog out_;
   Replay replay_;
   std::vector<SegmentFile> files_;
   SegmentBytes loaded_;              // only one segment is held in memory at a time
@@ -656,7 +656,7 @@ void Recovery::finish() {
 
 }  // namespace
 
-Result<Recovered> recover(env::Disk& disk, const Options& options) {
+Result<RecoveredLog> recover(env::Disk& disk, const Options& options) {
   return Recovery(disk, options).run();
 }
 

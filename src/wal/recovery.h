@@ -44,7 +44,7 @@ struct RebuiltGroup {
   [[nodiscard]] bool tail_suspect() const { return suspect || uncertain || missed; }
 };
 
-struct Recovered {
+struct RecoveredLog {
   uint64_t log = 0;  // the id of the log; 0 if the directory has no log
   uint64_t next_batch = 1;
   uint64_t durable = 0;  // the last batch known to be durable; later ones must be synced again
@@ -63,6 +63,6 @@ struct Recovered {
   bool cut = false;         // the log was truncated before an incomplete batch
 };
 
-[[nodiscard]] Result<Recovered> recover(env::Disk& disk, const Options& options);
+[[nodiscard]] Result<RecoveredLog> recover(env::Disk& disk, const Options& options);
 
 }  // namespace quorate::wal

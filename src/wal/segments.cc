@@ -224,7 +224,7 @@ void Segments::write_ahead() {
   const uint64_t left = options_.segment_bytes - filled_;
   const auto piece = static_cast<size_t>(std::min<uint64_t>(left, kPieceBytes));
   const bool syncs = piece == left || (filled_ + piece) % kUnsyncedBytesMax == 0;
-  filling_->zero(filled_, piece, syncs ? env::Sync::kData : env::Sync::kNone,
+  filling_->zero(filled_, piece, syncs ? env::SyncMode::kData : env::SyncMode::kNone,
                  [this, piece](Status status) {
                    filled_ += piece;
                    if (!status.ok()) {

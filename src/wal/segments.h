@@ -42,7 +42,7 @@ struct PinnedGroup;
 
 // The offset of a batch in its segment, and the sizes of its parts. With these, the batch's
 // contents can be read without reading its header first.
-struct Place {
+struct BatchLayout {
   uint32_t at = 0;
   uint32_t directory_bytes = 0;
   uint32_t payload_bytes = 0;
@@ -52,12 +52,12 @@ struct Segment {
   uint32_t number = 0;
   std::unique_ptr<env::File> file;
   uint64_t first_batch = 0;
-  std::vector<Place> places;      // one per batch from first_batch on; zeros if lost
-  uint64_t end = 0;               // the file offset of the next batch
-  uint32_t size = 0;              // the size of the file in bytes
-  uint32_t ahead = 0;             // the size of the preallocated part of the file
-  PinnedGroup* pinned = nullptr;  // list of the groups whose oldest needed record is here
-  size_t pinned_by_entries = 0;   // how many of them need an entry, not just their state
+  std::vector<BatchLayout> places;  // one per batch from first_batch on; zeros if lost
+  uint64_t end = 0;                 // the file offset of the next batch
+  uint32_t size = 0;                // the size of the file in bytes
+  uint32_t ahead = 0;               // the size of the preallocated part of the file
+  PinnedGroup* pinned = nullptr;    // list of the groups whose oldest needed record is here
+  size_t pinned_by_entries = 0;     // how many of them need an entry, not just their state
 };
 
 [[nodiscard]] std::string segment_name(uint32_t number);

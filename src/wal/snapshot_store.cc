@@ -44,22 +44,23 @@ bool same(const SnapshotInfo& a, const SnapshotInfo& b) {
 
 // A complete snapshot file. Open readers share this object, which keeps prune() from removing the
 // file.
-struct Whole {
+struct CompleteSnapshot {
   SnapshotInfo info;
   bool damaged = false;
 };
 
 // A snapshot that is being received.
-struct Part {
-  Part(SnapshotInfo info, std::unique_ptr<env::File> opened)
-      : file(std::move(info), std::move(opened), GrowingSnapshot::Rest::kInFile) {}
+struct PartialSnapshot {
+  PartialSnapshot(SnapshotInfo info, std::unique_ptr<env::File> opened)
+      : file(std::move(info), std::move(opened), GrowingSnapshot::TailPolicy::kInFile) {}
   GrowingSnapshot file;
   ObjectLifetime lifetime;
 };
 
-class Store final : public SnapshotStore {
+class FileSnapshotStore final : public SnapshotStore {
  public:
-  Store(env::Disk& disk, std::string directory) : disk_(disk), directory_(std::move(directory)) {}
+  FileSnapshotStore(env::Disk& disk, std::string directory)
+      : disk_(disk), directory_(std::move(directory)) {}
 
   Status load();
   [[nodiscard]] const std::vector<std::string>& notes() const override { return notes_; }
@@ -82,7 +83,7 @@ class Store final : public SnapshotStore {
                Done done);
 
  private:
-  using Wholes = std::vector<std::shared_ptr<Whole>>;  // sorted by index, then term
+  using Wholes = std::vector<std::shared_ptr<CompleteSnapshot>>;  // sorted by index, then term
 
   Status load_part(const std::string& name);
   Status load_wholes(std::map<GroupId, std::vector<SnapshotInfo>>& found);
@@ -100,17 +101,18 @@ class Store final : public SnapshotStore {
   std::string directory_;
   std::vector<std::string> notes_;
   std::map<GroupId, Wholes> wholes_;
-  std::map<GroupId, Part> parts_;
+  std::map<GroupId, PartialSnapshot> parts_;
   std::multiset<std::string> settling_;  // names with a rename in progress
   ObjectLifetime lifetime_;
 };
 
 class FileWriter final : public SnapshotWriter {
  public:
-  FileWriter(Store& store, SnapshotInfo info, std::unique_ptr<env::File> file)
+  FileWriter(FileSnapshotStore& store, SnapshotInfo info, std::unique_ptr<env::File> file)
       : store_(store),
         name_(name_of(info)),
-        file_(std::in_place, std::move(info), std::move(file), GrowingSnapshot::Rest::kInMemory) {}
+        file_(std::in_place, std::move(info), std::move(file),
+              GrowingSnapshot::TailPolicy::kInMemory) {}
   ~FileWriter() override {
     file_.reset();
     if (!finished_) {
@@ -132,7 +134,7 @@ class FileWriter final : public SnapshotWriter {
   }
 
  private:
-  Store& store_;
+  FileSnapshotStore& store_;
   const std::string name_;
   std::optional<GrowingSnapshot> file_;
   bool finished_ = false;
@@ -141,7 +143,7 @@ class FileWriter final : public SnapshotWriter {
 
 class FileReader final : public SnapshotReader {
  public:
-  FileReader(std::shared_ptr<Whole> whole, std::unique_ptr<env::File> file)
+  FileReader(std::shared_ptr<CompleteSnapshot> whole, std::unique_ptr<env::File> file)
       : whole_(std::move(whole)), file_(std::move(file)) {}
 
   [[nodiscard]] const SnapshotInfo& info() const override { return whole_->info; }
@@ -154,11 +156,11 @@ class FileReader final : public SnapshotReader {
   }
 
  private:
-  std::shared_ptr<Whole> whole_;
+  std::shared_ptr<CompleteSnapshot> whole_;
   std::unique_ptr<env::File> file_;
 };
 
-Status Store::load() {
+Status FileSnapshotStore::load() {
   RETURN_IF_ERROR(disk_.make_directory(directory_));
   const auto names = disk_.list(directory_);
   RETURN_IF_ERROR(names);
@@ -198,7 +200,7 @@ Status Store::load() {
 // Keeps the newest valid snapshot of each group. Older ones are not needed, and damaged newer ones
 // are useless, so they are removed. A file that the disk could not read stays, because it may be
 // good. If no snapshot of a group is valid, all stay, so that an operator can examine them.
-Status Store::load_wholes(std::map<GroupId, std::vector<SnapshotInfo>>& found) {
+Status FileSnapshotStore::load_wholes(std::map<GroupId, std::vector<SnapshotInfo>>& found) {
   for (auto& [group, infos] : found) {
     std::sort(infos.begin(), infos.end(), [](const SnapshotInfo& a, const SnapshotInfo& b) {
       return std::pair(a.index, a.term) > std::pair(b.index, b.term);
@@ -232,7 +234,7 @@ Status Store::load_wholes(std::map<GroupId, std::vector<SnapshotInfo>>& found) {
   return Status::success();
 }
 
-Status Store::verify(SnapshotInfo& info) {
+Status FileSnapshotStore::verify(SnapshotInfo& info) {
   // Retry after a read error. A replica that cannot load its snapshot starts empty, and if that
   // happens to two of three replicas, the group loses its quorum.
   const auto whole = read_persistently([&] {
@@ -245,7 +247,7 @@ Status Store::verify(SnapshotInfo& info) {
   return Status::success();
 }
 
-Status Store::load_part(const std::string& name) {
+Status FileSnapshotStore::load_part(const std::string& name) {
   auto file = disk_.open(path(name), env::OpenMode::kWrite);
   RETURN_IF_ERROR(file);
   auto info = read_snapshot_head(**file);
@@ -256,20 +258,21 @@ Status Store::load_part(const std::string& name) {
   const auto good = read_good_part(**file, *info);
   RETURN_IF_ERROR(good);
   const GroupId group = info->group;
-  Part& part = parts_.try_emplace(group, std::move(*info), std::move(*file)).first->second;
+  PartialSnapshot& part =
+      parts_.try_emplace(group, std::move(*info), std::move(*file)).first->second;
   return part.file.resume(*good);
 }
 
-void Store::insert(const SnapshotInfo& info) {
+void FileSnapshotStore::insert(const SnapshotInfo& info) {
   Wholes& wholes = wholes_[info.group];
   std::erase_if(wholes, [&](const auto& whole) { return same(whole->info, info); });
   const auto at = std::find_if(wholes.begin(), wholes.end(), [&](const auto& whole) {
     return std::pair(whole->info.index, whole->info.term) > std::pair(info.index, info.term);
   });
-  wholes.insert(at, std::make_shared<Whole>(Whole{info}));
+  wholes.insert(at, std::make_shared<CompleteSnapshot>(CompleteSnapshot{info}));
 }
 
-Status Store::publish_now(const SnapshotInfo& info, std::string_view suffix) {
+Status FileSnapshotStore::publish_now(const SnapshotInfo& info, std::string_view suffix) {
   const std::string name = name_of(info);
   RETURN_IF_ERROR(disk_.rename(path(name + std::string(suffix)), path(name)));
   insert(info);
@@ -279,8 +282,8 @@ Status Store::publish_now(const SnapshotInfo& info, std::string_view suffix) {
 // The caller may be destroyed during the rename, because its group is removed or a snapshot arrives
 // from the leader. settled() then deletes the renamed file, unless a snapshot with the same index
 // and term, and thus the same file name, is stored or being published.
-void Store::publish(const SnapshotInfo& info, std::string_view suffix,
-                    ObjectLifetime::Observer wanted, Done done) {
+void FileSnapshotStore::publish(const SnapshotInfo& info, std::string_view suffix,
+                                ObjectLifetime::Observer wanted, Done done) {
   if (MUTANT(snapshot_counts_before_rename_sync)) {
     done(publish_now(info, suffix));
     return;
@@ -299,8 +302,8 @@ void Store::publish(const SnapshotInfo& info, std::string_view suffix,
                        });
 }
 
-void Store::settled(const SnapshotInfo& info, std::string_view suffix, bool wanted,
-                    const Status& status) {
+void FileSnapshotStore::settled(const SnapshotInfo& info, std::string_view suffix, bool wanted,
+                                const Status& status) {
   const std::string name = name_of(info);
   settling_.erase(settling_.find(name));
   if (!status.ok()) {
@@ -312,14 +315,14 @@ void Store::settled(const SnapshotInfo& info, std::string_view suffix, bool want
   }
 }
 
-bool Store::is_known(const SnapshotInfo& info) const {
+bool FileSnapshotStore::is_known(const SnapshotInfo& info) const {
   const auto wholes = wholes_.find(info.group);
   return wholes != wholes_.end() &&
          std::any_of(wholes->second.begin(), wholes->second.end(),
                      [&info](const auto& whole) { return same(whole->info, info); });
 }
 
-std::vector<SnapshotInfo> Store::list() const {
+std::vector<SnapshotInfo> FileSnapshotStore::list() const {
   std::vector<SnapshotInfo> infos;
   for (const auto& [group, wholes] : wholes_) {
     const auto good = std::find_if(wholes.rbegin(), wholes.rend(),
@@ -331,7 +334,7 @@ std::vector<SnapshotInfo> Store::list() const {
   return infos;
 }
 
-Result<std::unique_ptr<SnapshotReader>> Store::newest(GroupId group) {
+Result<std::unique_ptr<SnapshotReader>> FileSnapshotStore::newest(GroupId group) {
   const auto wholes = wholes_.find(group);
   if (wholes != wholes_.end()) {
     for (auto whole = wholes->second.rbegin(); whole != wholes->second.rend(); ++whole) {
@@ -347,7 +350,7 @@ Result<std::unique_ptr<SnapshotReader>> Store::newest(GroupId group) {
   return Status{Code::kNotFound, "the group has no snapshot"};
 }
 
-Result<std::unique_ptr<SnapshotWriter>> Store::create(SnapshotInfo info) {
+Result<std::unique_ptr<SnapshotWriter>> FileSnapshotStore::create(SnapshotInfo info) {
   if (info.header.size() > limits::kSnapshotHeaderBytesMax) {
     return Status{Code::kTooLarge, "the header of the snapshot is too large"};
   }
@@ -362,7 +365,7 @@ Result<std::unique_ptr<SnapshotWriter>> Store::create(SnapshotInfo info) {
       std::make_unique<FileWriter>(*this, std::move(info), std::move(*file)));
 }
 
-uint64_t Store::received(GroupId group, Index index, Term term) const {
+uint64_t FileSnapshotStore::received(GroupId group, Index index, Term term) const {
   const auto part = parts_.find(group);
   const bool this_one = part != parts_.end() && part->second.file.info().index == index &&
                         part->second.file.info().term == term;
@@ -372,7 +375,7 @@ uint64_t Store::received(GroupId group, Index index, Term term) const {
   return part->second.file.bytes();
 }
 
-Status Store::start_part(const SnapshotInfo& info) {
+Status FileSnapshotStore::start_part(const SnapshotInfo& info) {
   if (info.header.size() > limits::kSnapshotHeaderBytesMax) {
     return {Code::kTooLarge, "the header of the snapshot is too large"};
   }
@@ -385,7 +388,7 @@ Status Store::start_part(const SnapshotInfo& info) {
   return Status::success();
 }
 
-void Store::drop_part(GroupId group) {
+void FileSnapshotStore::drop_part(GroupId group) {
   const auto part = parts_.find(group);
   if (part == parts_.end()) {
     return;
@@ -395,7 +398,8 @@ void Store::drop_part(GroupId group) {
   (void)disk_.remove(path(name));  // if this fails, the next open() sees the file again
 }
 
-void Store::receive(const SnapshotInfo& info, uint64_t offset, std::string_view bytes, Done done) {
+void FileSnapshotStore::receive(const SnapshotInfo& info, uint64_t offset, std::string_view bytes,
+                                Done done) {
   if (const Status begun = offset == 0 ? start_part(info) : Status::success(); !begun.ok()) {
     done(begun);
     return;
@@ -411,7 +415,7 @@ void Store::receive(const SnapshotInfo& info, uint64_t offset, std::string_view 
 }
 
 // After a failure the contents of the file are unknown, so the sender starts over.
-void Store::end_piece(GroupId group, Status status, Done& done) {
+void FileSnapshotStore::end_piece(GroupId group, Status status, Done& done) {
   Done answer = std::move(done);
   if (!status.ok()) {
     drop_part(group);
@@ -419,13 +423,13 @@ void Store::end_piece(GroupId group, Status status, Done& done) {
   answer(std::move(status));
 }
 
-void Store::receive_finish(const SnapshotInfo& info, Done done) {
+void FileSnapshotStore::receive_finish(const SnapshotInfo& info, Done done) {
   const auto at = parts_.find(info.group);
   if (at == parts_.end() || !same(at->second.file.info(), info)) {
     done({Code::kPreconditionFailed, "no such snapshot was being received"});
     return;
   }
-  Part& part = at->second;
+  PartialSnapshot& part = at->second;
   if (info.bytes != 0 && info.bytes != part.file.bytes()) {
     done({Code::kPreconditionFailed, "the snapshot is not complete"});
     return;
@@ -450,7 +454,7 @@ void Store::receive_finish(const SnapshotInfo& info, Done done) {
   });
 }
 
-void Store::prune(GroupId group) {
+void FileSnapshotStore::prune(GroupId group) {
   const auto at = wholes_.find(group);
   if (at == wholes_.end()) {
     return;
@@ -461,17 +465,17 @@ void Store::prune(GroupId group) {
   if (newest == wholes.rend()) {
     return;
   }
-  const std::shared_ptr<Whole> kept = *newest;
+  const std::shared_ptr<CompleteSnapshot> kept = *newest;
   if (const auto part = parts_.find(group);
       part != parts_.end() && part->second.file.info().index <= kept->info.index) {
     drop_part(group);
   }
-  std::erase_if(wholes, [&](const std::shared_ptr<Whole>& whole) {
+  std::erase_if(wholes, [&](const std::shared_ptr<CompleteSnapshot>& whole) {
     return whole != kept && whole.use_count() == 1 && disk_.remove(path(name_of(whole->info))).ok();
   });
 }
 
-void Store::remove_group(GroupId group) {
+void FileSnapshotStore::remove_group(GroupId group) {
   drop_part(group);
   const auto wholes = wholes_.find(group);
   if (wholes == wholes_.end()) {
@@ -487,7 +491,7 @@ void Store::remove_group(GroupId group) {
 
 Result<std::unique_ptr<SnapshotStore>> SnapshotStore::open(env::Disk& disk,
                                                            const std::string& directory) {
-  auto store = std::make_unique<Store>(disk, directory);
+  auto store = std::make_unique<FileSnapshotStore>(disk, directory);
   RETURN_IF_ERROR(store->load());
   return std::unique_ptr<SnapshotStore>(std::move(store));
 }
@@ -634,12 +638,12 @@ Result<SnapshotInfo> read_snapshot_head(env::File& file) {
   return info;
 }
 
-Result<GoodPart> read_good_part(env::File& file, const SnapshotInfo& info) {
+Result<ValidPrefix> read_good_part(env::File& file, const SnapshotInfo& info) {
   const auto size = file.size();
   RETURN_IF_ERROR(size);
   const SnapshotLayout layout{info.header.size()};
   const uint32_t seed = seed_of(info);
-  GoodPart good;
+  ValidPrefix good;
   std::string framed(kBlockHeadBytes + kBlockBytes, '\0');
   // Only full blocks count: a short final block cannot be told from one truncated by a crash.
   for (uint64_t block = 0; layout.block_at(block + 1) <= *size; ++block) {
@@ -706,7 +710,7 @@ Result<std::string> read_body(env::File& file, const SnapshotInfo& info, uint64_
 
 // ---- writing ------------------------------------------------------------------------------------
 
-Status GrowingSnapshot::resume(const GoodPart& good) {
+Status GrowingSnapshot::resume(const ValidPrefix& good) {
   bytes_ = good.bytes;
   crc_ = good.crc;
   block_ = good.bytes / kBlockBytes;
@@ -748,7 +752,7 @@ void GrowingSnapshot::add(std::string_view body, Done done) {
   std::string blocks = std::move(pending_);
   pending_ = blocks.substr(blocks.size() - blocks.size() % kFileBlockBytes);
   blocks.resize(blocks.size() - pending_.size());
-  if (rest_ == Rest::kInFile && failed_.ok()) {
+  if (rest_ == TailPolicy::kInFile && failed_.ok()) {
     failed_ = file_->write_now(at_ + blocks.size(), pending_);
   }
   unsynced_ += blocks.size();
@@ -756,7 +760,8 @@ void GrowingSnapshot::add(std::string_view body, Done done) {
   if (syncs) {
     unsynced_ = 0;
   }
-  write_aside(std::move(blocks), syncs ? env::Sync::kData : env::Sync::kNone, std::move(done));
+  write_aside(std::move(blocks), syncs ? env::SyncMode::kData : env::SyncMode::kNone,
+              std::move(done));
 }
 
 void GrowingSnapshot::finish(Done done) {
@@ -771,11 +776,11 @@ void GrowingSnapshot::finish(Done done) {
   if (failed_.ok()) {
     failed_ = file_->write_now(at_, pending_);
   }
-  write_aside({}, MUTANT(snapshot_counts_before_sync) ? env::Sync::kNone : env::Sync::kData,
+  write_aside({}, MUTANT(snapshot_counts_before_sync) ? env::SyncMode::kNone : env::SyncMode::kData,
               std::move(done));
 }
 
-void GrowingSnapshot::write_aside(std::string blocks, env::Sync sync, Done done) {
+void GrowingSnapshot::write_aside(std::string blocks, env::SyncMode sync, Done done) {
   const uint64_t at = std::exchange(at_, at_ + blocks.size());
   file_->write_aside(at, std::move(blocks), sync,
                      [this, done = std::move(done)](Status status) mutable {

@@ -121,11 +121,11 @@ void encode_block(std::string_view body, uint64_t block, uint32_t seed, std::str
 [[nodiscard]] Result<SnapshotInfo> read_snapshot_head(env::File& file);
 // The length and checksum of the intact beginning of a partly received snapshot. The length is a
 // multiple of the block size.
-struct GoodPart {
+struct ValidPrefix {
   uint64_t bytes = 0;
   uint32_t crc = 0;
 };
-[[nodiscard]] Result<GoodPart> read_good_part(env::File& file, const SnapshotInfo& info);
+[[nodiscard]] Result<ValidPrefix> read_good_part(env::File& file, const SnapshotInfo& info);
 // Reads and verifies all of a finished file.
 [[nodiscard]] Result<SnapshotInfo> verify_snapshot(env::File& file);
 // Returns verified bytes of the body from `offset` on.
@@ -141,9 +141,9 @@ class GrowingSnapshot {
   // Says what happens to trailing bytes that do not yet fill a disk block. They always stay in
   // memory. With kInFile they are also written to the file at once, so that a transfer loses as
   // little as possible in a crash.
-  enum class Rest : uint8_t { kInMemory, kInFile };
+  enum class TailPolicy : uint8_t { kInMemory, kInFile };
 
-  GrowingSnapshot(SnapshotInfo info, std::unique_ptr<env::File> file, Rest rest)
+  GrowingSnapshot(SnapshotInfo info, std::unique_ptr<env::File> file, TailPolicy rest)
       : info_(std::move(info)),
         file_(std::move(file)),
         seed_(seed_of(info_)),
@@ -153,7 +153,7 @@ class GrowingSnapshot {
   GrowingSnapshot& operator=(const GrowingSnapshot&) = delete;
 
   // Resumes writing a file that a crash left incomplete, after its intact part `good`.
-  [[nodiscard]] Status resume(const GoodPart& good);
+  [[nodiscard]] Status resume(const ValidPrefix& good);
 
   // Appends bytes to the body. The next call must wait for `done`, which may destroy this object.
   // After a failure all further calls fail, because a file with a gap must not be finished.
@@ -169,12 +169,12 @@ class GrowingSnapshot {
  private:
   void frame(std::string_view body);
   void end_block();
-  void write_aside(std::string blocks, env::Sync sync, Done done);
+  void write_aside(std::string blocks, env::SyncMode sync, Done done);
 
   SnapshotInfo info_;
   std::unique_ptr<env::File> file_;
   const uint32_t seed_;
-  const Rest rest_;
+  const TailPolicy rest_;
   uint64_t bytes_ = 0;
   uint32_t crc_ = 0;
   uint64_t block_ = 0;

@@ -35,7 +35,7 @@ struct Fixture {
     }
     return opened;
   }
-  void restart(Crash mode = Crash::kLose) {
+  void restart(CrashEffect mode = CrashEffect::kLose) {
     store.reset();
     loop.forget();
     disk.crash(mode, prng);
@@ -153,7 +153,7 @@ TEST(snapshot_store, an_unfinished_snapshot_leaves_no_file_behind) {
 TEST(snapshot_store, a_local_snapshot_counts_only_once_its_bytes_and_its_name_are_durable) {
   const std::string body = body_of(100'000);
   for (int steps = 0; steps < 8; ++steps) {
-    for (const Crash crash : {Crash::kLose, Crash::kTear, Crash::kKeep}) {
+    for (const CrashEffect crash : {CrashEffect::kLose, CrashEffect::kTear, CrashEffect::kKeep}) {
       Fixture test;
       auto writer = test.store->create(Fixture::info());
       bool finished = false;
@@ -299,7 +299,7 @@ TEST(snapshot_store, a_transfer_resumes_at_its_last_offset_after_a_crash) {
   ASSERT_TRUE(test.receive(info, body, 0, 500'000).ok());
   EXPECT_EQ(test.store->received(GroupId(1), Index(10), Term(2)), 500'000u);
   EXPECT_EQ(test.store->received(GroupId(1), Index(11), Term(2)), 0u) << "another snapshot";
-  test.restart(Crash::kKeep);
+  test.restart(CrashEffect::kKeep);
   const uint64_t from = test.store->received(GroupId(1), Index(10), Term(2));
   EXPECT_EQ(from, 500'000 / kBlockBytes * kBlockBytes);
   EXPECT_FALSE(test.receive(info, from + 1, "x").ok()) << "a gap";
@@ -314,7 +314,7 @@ TEST(snapshot_store, a_transfer_resumes_at_its_last_offset_after_a_crash) {
 TEST(snapshot_store, a_received_snapshot_counts_only_once_its_bytes_and_its_name_are_durable) {
   const std::string body = body_of(100'000);
   for (int steps = 0; steps < 8; ++steps) {
-    for (const Crash crash : {Crash::kLose, Crash::kTear, Crash::kKeep}) {
+    for (const CrashEffect crash : {CrashEffect::kLose, CrashEffect::kTear, CrashEffect::kKeep}) {
       Fixture test;
       ASSERT_TRUE(test.receive(Fixture::info(), 0, body).ok());
       bool finished = false;
@@ -398,7 +398,7 @@ TEST(snapshot_store, every_failing_operation_leaves_the_old_snapshot_or_the_new)
       RETURN_IF_ERROR(test.receive(Fixture::info(), body, 0, body.size()));
       return test.receive_finish(Fixture::info());
     }();
-    test.restart(operation % 3 == 0 ? Crash::kTear : Crash::kLose);
+    test.restart(operation % 3 == 0 ? CrashEffect::kTear : CrashEffect::kLose);
     const std::string now = test.read_all();
     EXPECT_TRUE(now == body || (!status.ok() && now == "old")) << "operation " << operation;
   }
@@ -411,7 +411,7 @@ TEST(snapshot_store, unsynced_parts_of_a_transfer_are_detected_after_a_crash) {
     test.prng = Prng(seed);
     ASSERT_TRUE(test.receive(Fixture::info(), body, 0, 400'000).ok());
     (void)test.disk.sync_directory("snapshots");
-    test.restart(Crash::kTear);
+    test.restart(CrashEffect::kTear);
     const uint64_t from = test.store->received(GroupId(1), Index(10), Term(2));
     ASSERT_LE(from, 400'000u);
     ASSERT_TRUE(test.receive(Fixture::info(), body, from, body.size()).ok());

@@ -33,7 +33,7 @@ class WalScript final : public testing::Script {
   WalScript() {
     log_.options.spare_segments = 0;
     log_.options.segment_bytes = 4096;
-    log_.crash(Crash::kLose);
+    log_.crash(CrashEffect::kLose);
     log_.disk.restore({});
     log_.open();  // batch 1, which opens segment 1, is empty; the first flush is batch 2
   }
@@ -90,7 +90,9 @@ class WalScript final : public testing::Script {
   }
   std::string crash(const Line& line) {
     const std::string mode = line.has_arg(0) ? line.arg(0) : "lose";
-    log_.crash(mode == "keep" ? Crash::kKeep : mode == "tear" ? Crash::kTear : Crash::kLose);
+    log_.crash(mode == "keep"   ? CrashEffect::kKeep
+               : mode == "tear" ? CrashEffect::kTear
+                                : CrashEffect::kLose);
     return "";
   }
   std::string flip(const Line& line) {
@@ -150,7 +152,7 @@ class WalScript final : public testing::Script {
                        number(group.compacted.next()) + ".." + number(group.last) + " term " +
                        number(group.state.term) + " vote " + number(group.state.vote) + " commit " +
                        number(group.state.commit);
-    for (const Hole& hole : group.holes) {
+    for (const LogHole& hole : group.holes) {
       text += ", hole " + number(hole.first) + ".." + number(hole.last);
     }
     return text + (group.tail_suspect ? ", tail suspect" : "");

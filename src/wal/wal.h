@@ -55,7 +55,7 @@ struct TermRun {
   Term term;
 };
 
-struct Hole {
+struct LogHole {
   Index first;
   Index last;
 };
@@ -69,7 +69,7 @@ struct RecoveredGroup {
   Index last;                  // == compacted if the log is empty
   std::vector<TermRun> terms;  // the first index of each term, starting at `compacted`
   std::vector<Record> marked;  // records of kinds in Options::kinds_kept, in order
-  std::vector<Hole> holes;
+  std::vector<LogHole> holes;
   // True if entries that were durable may be missing at the end of the log.
   bool tail_suspect = false;
 };
@@ -113,7 +113,7 @@ struct Stats {
 class Wal {
  public:
   using FlushDone = UniqueFunction<void(Status)>;
-  struct Opened {
+  struct OpenResult {
     std::unique_ptr<Wal> wal;
     std::vector<RecoveredGroup> groups;
     std::vector<std::string> notes;  // one sentence per anomaly that recovery found
@@ -128,8 +128,8 @@ class Wal {
   // Recovers the log from its segments. Blocks. Damage to the logs of individual groups is reported
   // in the result. Returns kCorrupted only if recovery cannot tell which groups are affected.
   // Returns kUnavailable, and changes no file, if data that only this node has cannot be read.
-  [[nodiscard]] static Result<Opened> open(env::Disk& disk, env::Clock& clock, env::Timer& timer,
-                                           const Options& options);
+  [[nodiscard]] static Result<OpenResult> open(env::Disk& disk, env::Clock& clock,
+                                               env::Timer& timer, const Options& options);
   virtual ~Wal() = default;
 
   // Adds the hard state (unless null) and the records to the open batch. The records must have

@@ -323,7 +323,7 @@ TEST(wal, after_a_failed_sync_the_page_cache_is_not_trusted) {
   log.loop.forget();
   log.open();
   EXPECT_EQ(log.contents(1), "1:a") << "it may be acknowledged from now on";
-  log.restart(Crash::kLose);
+  log.restart(CrashEffect::kLose);
   EXPECT_EQ(log.contents(1), "1:a") << log.notes;
   EXPECT_EQ(log.damages, 0u) << log.notes;
 }
@@ -478,7 +478,7 @@ TEST(wal, a_log_that_alternately_grows_and_shrinks_reuses_its_files) {
   grow();
   EXPECT_EQ(steps_with_zeros, 0u);
   shorten();
-  log.restart(Crash::kKeep);
+  log.restart(CrashEffect::kKeep);
   EXPECT_GE(count(log, "/spare-"), spares - 1);
   log.wal->give_back_spares();
   EXPECT_EQ(count(log, "/spare-"), log.options.spare_segments) << "a full disk gets them back";
@@ -548,7 +548,7 @@ TEST(wal, a_flush_waits_for_a_free_descriptor) {
 }
 
 TEST(wal, a_crash_while_a_flush_waits_for_a_descriptor_damages_nothing) {
-  for (const Crash mode : {Crash::kKeep, Crash::kLose}) {
+  for (const CrashEffect mode : {CrashEffect::kKeep, CrashEffect::kLose}) {
     LogFixture log;
     std::optional<Status> flushed;
     flush_without_descriptors(log, flushed);

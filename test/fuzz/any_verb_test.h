@@ -36,7 +36,7 @@ class AnyVerb {
   void operator()(std::string_view, T& value, const verb::Rule& rule = verb::kAnyValue) {
     // A zero byte selects the default, so that a field with an ordinary value costs one byte.
     const size_t position = input_.position();
-    if (input_.byte() == 0 && verb::Fits::fits(value, rule) && !std::is_class_v<T>) {
+    if (input_.byte() == 0 && verb::LimitChecker::fits(value, rule) && !std::is_class_v<T>) {
       return;
     }
     input_.go_back(position);

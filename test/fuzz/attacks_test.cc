@@ -36,7 +36,7 @@ constexpr double kLargestRequestSeconds = 0.5;
 // The longest time without a yield, during which the node's event loop is blocked.
 constexpr double kBlockedSecondsMax = 0.2;
 // An eighth of the real budget, and what does not depend on it: copies of the request and reply.
-constexpr uint64_t kBudgetBytes = redis::Budget().memory_bytes / 8;
+constexpr uint64_t kBudgetBytes = redis::WorkBudget().memory_bytes / 8;
 constexpr uint64_t kExtraBytesMax = kBudgetBytes + 256 * 1024 * 1024;
 constexpr size_t kTransactionCommandsMax = 10'000;
 constexpr size_t kLuaArgumentsMax = 7'000;
@@ -235,7 +235,8 @@ constexpr Shape kShapes[] = {
 class Victim {
  public:
   explicit Victim(Shape shape,
-                  redis::Budget budget = {redis::Budget().steps / kBudgetDivisor, kBudgetBytes})
+                  redis::WorkBudget budget = {redis::WorkBudget().steps / kBudgetDivisor,
+                                              kBudgetBytes})
       : shape_(shape),
         machine_(kv::State::Options{.make_interpreter = redis::make_lua, .budget = budget}) {
     load({"set", "string",
@@ -277,7 +278,7 @@ class Victim {
       return "-ERR no node proposes an unknown subcommand";
     }
     TimedYielder yielder;
-    yielder.is_speculating = machine_.effort_of(body) == state::Effort::kSpeculative;
+    yielder.is_speculating = machine_.effort_of(body) == state::ExecutionMode::kSpeculative;
     std::string answer;
     if (attack.mode == Mode::kAlone && !yielder.is_speculating) {
       // A node first attempts a read without yielding. A write ends at once.
@@ -302,7 +303,7 @@ class Victim {
     blocked_seconds = yielder.blocked;
     ASSERT(machine_.digest() == digest_, "all changes are undone");
     const kv::Answer decoded = kv::decode_answer(answer);
-    const kv::Ran* const ran = std::get_if<kv::Ran>(&decoded);
+    const kv::BatchResult* const ran = std::get_if<kv::BatchResult>(&decoded);
     return ran != nullptr ? std::string(ran->replies.substr(0, 200))
                           : "-" + std::get<Status>(decoded).message();
   }
@@ -326,7 +327,7 @@ class Victim {
     return std::string(shape_.member_bytes - digits.size(), 'a') + digits;
   }
 
-  static kv::Run run_of(const Words& words, std::string& commands) {
+  static kv::RedisBatch run_of(const Words& words, std::string& commands) {
     const std::vector<std::string_view> views(words.begin(), words.end());
     redis::append_command(views, commands);
     return {.is_speculative = (row_of(words).flags & redis::kSpeculative) != 0,
@@ -339,7 +340,7 @@ class Victim {
     std::string body;
     kv::encode(run_of(words, commands), body);
     const state::ApplyContext context{.at = kNow, .index = ++index_};
-    if (machine_.effort_of(body) == state::Effort::kSpeculative) {
+    if (machine_.effort_of(body) == state::ExecutionMode::kSpeculative) {
       state::SpeculationResult result;
       machine_.begin_speculation();
       machine_.speculate(body, context, result);
@@ -348,7 +349,7 @@ class Victim {
     }
     std::string answer;
     ASSERT(machine_.apply(body, context, &answer));
-    ASSERT(!std::get<kv::Ran>(kv::decode_answer(answer)).replies.starts_with('-'));
+    ASSERT(!std::get<kv::BatchResult>(kv::decode_answer(answer)).replies.starts_with('-'));
   }
 
   std::string request_of(const Attack& attack, size_t bytes_max) {
@@ -359,7 +360,7 @@ class Victim {
       words.insert(words.begin(), {"eval", "while true do redis.pcall(unpack(ARGV)) end", "0"});
     }
     std::string commands;
-    kv::Run run = run_of(words, commands);
+    kv::RedisBatch run = run_of(words, commands);
     size_t count = 1;
     if (attack.mode == Mode::kTransaction) {
       const size_t fitting =
@@ -368,7 +369,7 @@ class Victim {
            ++count) {
         commands += one;
       }
-      run.kind = kv::Run::Kind::kAtomic;
+      run.kind = kv::RedisBatch::Kind::kAtomic;
       run.commands = commands;
     }
     share_of_largest_request =

@@ -149,13 +149,13 @@ std::string any_command(Input& input, Stamp now) {
 }
 
 std::string any_place(Input& input, Stamp) {
-  using coherence::Place;
+  using coherence::RegionEpoch;
   return coherence::State::encode_command(
-      input.flag()
-          ? coherence::State::Command{Duration::millis(input.byte())}
-          : coherence::State::Command{
-                .region = input.byte(),
-                .place = Place{input.number(), static_cast<Place::Stage>(input.below(3))}});
+      input.flag() ? coherence::State::Command{Duration::millis(input.byte())}
+                   : coherence::State::Command{
+                         .region = input.byte(),
+                         .place = RegionEpoch{input.number(), static_cast<RegionEpoch::RegionStage>(
+                                                                  input.below(3))}});
 }
 
 template <class State>

@@ -50,7 +50,7 @@ void run_resp(Input& input) {
       "NX",    "XX",   "GET",   "EX",    "PX",     "PXAT",  "KEEPTTL", "COUNT", "MATCH", "GT",
       "LEASE", "WAIT", "OWNER", "TTL",   "PREFIX", "LIMIT", "AFTER",   "MODE",  "KEY",   "DELAY",
       "3",     "ID",   "FORCE", "ASYNC", "TYPE",   "BYTE",  "BIT",     "ON",    "OFF",   "REPLACE"};
-  resp::ServerRig rig;
+  resp::ServerHarness rig;
   for (int steps = 0; steps < 40 && !input.empty(); ++steps) {
     const size_t step = input.below(16);
     resp::TestPeer& peer = rig.peer(step % 4 == 3 ? "b" : "a");
@@ -63,7 +63,8 @@ void run_resp(Input& input) {
       rig.clock.advance(Duration::seconds(input.byte()));
       rig.timer.fire();
     } else {
-      const resp::Table::Entry* entry = input.one_of(rig.frontend.context().table.commands());
+      const resp::CommandTable::Entry* entry =
+          input.one_of(rig.frontend.context().table.commands());
       std::vector<std::string> words = {entry->name};
       if (!entry->subcommands.empty()) {
         words.push_back(input.one_of(entry->subcommands)->name.substr(entry->name.size() + 1));
@@ -104,22 +105,22 @@ void expect_valid(const http::Response& response) {
 class Callers {
  public:
   ~Callers() {
-    for (const std::shared_ptr<http::CaughtExchange>& exchange : exchanges_) {
+    for (const std::shared_ptr<http::RecordingExchange>& exchange : exchanges_) {
       exchange->leave();
       expect_valid(exchange->answer);
     }
   }
-  void add(std::shared_ptr<http::CaughtExchange> exchange) {
+  void add(std::shared_ptr<http::RecordingExchange> exchange) {
     exchanges_.push_back(std::move(exchange));
   }
 
  private:
-  std::vector<std::shared_ptr<http::CaughtExchange>> exchanges_;
+  std::vector<std::shared_ptr<http::RecordingExchange>> exchanges_;
 };
 
 // Sends requests to existing routes, with mutated examples as their bodies.
 void run_json(Input& input) {
-  resp::ServerRig rig;
+  resp::ServerHarness rig;
   http::Router& router = rig.router();
   Callers callers;
   for (int steps = 0; steps < 30 && !input.empty(); ++steps) {
@@ -143,9 +144,9 @@ void run_http(Input& input) {
       "Content-Type",        "Last-Event-ID"};
   (void)http::read_credentials(input.changed("Basic YTpi"));
   (void)http::choose_coding(input.changed("gzip;q=0.5, zstd"));
-  const http::Coding coding = *http::coding_of(input.flag() ? "gzip" : "zstd");
+  const http::ContentEncoding coding = *http::coding_of(input.flag() ? "gzip" : "zstd");
   (void)http::unpack(coding, input.bytes(200), 100'000);
-  resp::ServerRig rig;
+  resp::ServerHarness rig;
   http::Router& router = rig.router();
   Callers callers;
   for (int steps = 0; steps < 10 && !input.empty(); ++steps) {
@@ -182,10 +183,10 @@ void read_raft_item(const Buffer& bytes) {
 // Every decoder gets every item, regardless of the item's kind.
 void run_frames(Input& input) {
   rpc::FrameReader reader(Buffer::adopt(std::string(input.rest())));
-  for (rpc::Item item; reader.next(item);) {
+  for (rpc::FrameItem item; reader.next(item);) {
     std::string_view bytes = item.bytes.view();
     read_raft_item(item.bytes);
-    node::StateMark mark;
+    node::StateDigest mark;
     (void)node::decode(bytes, mark);
     (void)node::decode_request(bytes, Instant::from_nanos(1'000'000'000));
     (void)node::decode_answer(bytes);

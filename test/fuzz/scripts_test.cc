@@ -28,7 +28,7 @@ struct LimitedYielder : state::Yielder {
 };
 
 void run_lua(Input& input) {
-  redis::Rig rig;
+  redis::Harness rig;
   LimitedYielder yielder;
   rig.yielder = &yielder;
   while (!input.empty()) {
@@ -45,7 +45,7 @@ void run_lua(Input& input) {
     const std::string reply = rig.run(words);
     std::string_view rest = reply;
     int64_t missing = 1;
-    for (redis::Part part; missing > 0 && take_part(rest, part); --missing) {
+    for (redis::ReplyElement part; missing > 0 && take_part(rest, part); --missing) {
       missing += part.kind == '%'                       ? 2 * part.number
                  : part.kind == '*' || part.kind == '~' ? part.number
                                                         : 0;

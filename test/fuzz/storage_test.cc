@@ -100,7 +100,7 @@ void run_log(Input& input) {
     log.wal.reset();
     log.loop.forget();
     Prng prng(input.byte());
-    log.disk.crash(static_cast<wal::Crash>(input.below(3)), prng);
+    log.disk.crash(static_cast<wal::CrashEffect>(input.below(3)), prng);
     for (size_t damages = input.below(4); damages > 0; --damages) {
       damage_file(input, log.disk);
     }
@@ -147,7 +147,7 @@ void run_snapshots(Input& input) {
 // Reads a backup with valid checksums but mutated contents, as another release might write it.
 void run_backups(Input& input) {
   using cli::BlockKind;
-  cli::Rebuilt empty(1);
+  cli::RebuiltState empty(1);
   std::string image(sizeof(uint64_t), '\0');
   for (const auto source = empty.machine->freeze(); source->next(1'000, image);) {
   }
@@ -165,8 +165,9 @@ void run_backups(Input& input) {
   ASSERT(is_written);
   const std::string changed = input.changed(*cli::read_file(path));
   std::ofstream(path, std::ios::binary) << changed;
-  cli::Progress silent;
-  if (const Result<cli::Plan> plan = cli::Plan::make(path, {}, "default", silent); plan.ok()) {
+  cli::ProgressReporter silent;
+  if (const Result<cli::RestorePlan> plan = cli::RestorePlan::make(path, {}, "default", silent);
+      plan.ok()) {
     (void)plan->rebuild(plan->groups() - 1, silent);
   }
   std::filesystem::remove(path);

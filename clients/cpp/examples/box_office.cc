@@ -6,7 +6,7 @@
 
 using quorate::Change;
 using quorate::Database;
-using quorate::TxnDone;
+using quorate::TxnResult;
 using quorate::Watch;
 
 namespace {

@@ -12,7 +12,7 @@
 
 using quorate::Database;
 using quorate::Duration;
-using quorate::Held;
+using quorate::LockGuard;
 using quorate::LockSession;
 
 namespace {
@@ -31,7 +31,7 @@ void one_writer_at_a_time(const example::Cluster& cluster) {
       const auto session = session_at(*cluster[n % cluster.size()]);
       uint64_t last = 0;
       for (int turn = 0; turn < 5; ++turn) {
-        const Held held = example::must(session->acquire(name), "acquire");
+        const LockGuard held = example::must(session->acquire(name), "acquire");
         example::check(held.token() > last, "fencing tokens increase");
         last = held.token();
         const uint64_t seen = number;
@@ -105,12 +105,12 @@ void a_late_write_is_refused(const example::Cluster& cluster) {
   uint64_t old = 0;
   {
     const auto session = session_at(*cluster[0]);
-    const Held held = example::must(session->acquire(name), "acquire");
+    const LockGuard held = example::must(session->acquire(name), "acquire");
     old = held.token();
     example::check(store.write(old), "the holder writes");
   }
   const auto session = session_at(*cluster[2]);
-  const Held held = example::must(session->acquire(name), "acquire");
+  const LockGuard held = example::must(session->acquire(name), "acquire");
   example::check(store.write(held.token()), "the next holder writes");
   example::check(!store.write(old), "a stale holder is rejected");
 }

@@ -23,7 +23,8 @@ int main(int count, char** arguments) {
     servers.emplace_back([&, n] {
       Database& database = *cluster[n % cluster.size()];
       for (int request = 0; request < 10; ++request) {
-        const quorate::Rated rated = example::must(database.rate_limit(user, limit), "rate limit");
+        const quorate::RateLimitResult rated =
+            example::must(database.rate_limit(user, limit), "rate limit");
         ++(rated.allowed ? served : refused);
         example::check(rated.allowed || rated.retry_after > Duration(),
                        "a rejected call returns the time to retry");

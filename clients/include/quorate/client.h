@@ -39,7 +39,7 @@
 namespace quorate {
 
 namespace wire {
-class Core;
+class ClientCore;
 }  // namespace wire
 
 // The options of a Client, and of a LockSession (locks.h).
@@ -83,7 +83,7 @@ struct ChangeOptions {
   const Fence* fence = nullptr;
 };
 
-struct ManyOptions {
+struct SetManyOptions {
   Duration ttl = {};       // zero: no expiry
   bool if_absent = false;  // write only if none of the keys exists; all must be in one Raft group
   const Fence* fence = nullptr;  // with a fence, all keys must be in one Raft group
@@ -129,24 +129,24 @@ class Client {
   // Writes the value. Unlike set(), it returns an error if a condition is not met: already_exists,
   // not_found or precondition_failed. For compare-and-swap, use put(key, value, {.if_version =
   // seen.version}).
-  [[nodiscard]] Pending<Written> put(std::string_view key, std::string_view value,
-                                     const ChangeOptions& options = {});
+  [[nodiscard]] Pending<WriteResult> put(std::string_view key, std::string_view value,
+                                         const ChangeOptions& options = {});
   // Returns the value with its version, revision and expiry, or not_found if the key does not
   // exist. Entry::staleness says how far behind the replica may have been.
   [[nodiscard]] Pending<Entry> entry(std::string_view key, const GetOptions& options = {});
   // Removes the key if `conditions` are met, including the fencing token if one is given. Returns
   // true if the key existed.
   [[nodiscard]] Pending<bool> remove_if(std::string_view key, const ChangeOptions& conditions);
-  [[nodiscard]] Pending<TxnDone> txn(const Txn& txn, const Fence* fence = nullptr);
+  [[nodiscard]] Pending<TxnResult> txn(const Txn& txn, const Fence* fence = nullptr);
   // A token-bucket rate limiter that all clients share: atomically takes `limit.cost` tokens from
   // the bucket `name` if it has enough.
-  [[nodiscard]] Pending<Rated> rate_limit(std::string_view name, const RateLimit& limit);
+  [[nodiscard]] Pending<RateLimitResult> rate_limit(std::string_view name, const RateLimit& limit);
 
   // ---- many keys ------------------------------------------------------------------------------
   // These calls need one round of consensus for each Raft group that the keys belong to. They are
   // atomic within a group, but not across groups. In a coroutine, pass the lists as named
   // variables, because some compilers destroy the temporaries in a co_await expression twice.
-  [[nodiscard]] Pending<uint64_t> put_many(const Pairs& pairs, const ManyOptions& options = {});
+  [[nodiscard]] Pending<uint64_t> put_many(const Pairs& pairs, const SetManyOptions& options = {});
   [[nodiscard]] Pending<std::vector<std::optional<Entry>>> get_many(const Keys& keys,
                                                                     const GetOptions& options = {});
   // Returns how many of the keys existed.
@@ -179,9 +179,9 @@ class Client {
 
  private:
   friend class Queue;
-  explicit Client(std::unique_ptr<wire::Core> core);
+  explicit Client(std::unique_ptr<wire::ClientCore> core);
 
-  std::unique_ptr<wire::Core> core_;
+  std::unique_ptr<wire::ClientCore> core_;
 };
 
 }  // namespace quorate

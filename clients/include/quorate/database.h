@@ -105,7 +105,7 @@ class Database {
   [[nodiscard]] Status wait_ready(Duration timeout);
 
   // ---- one key ------------------------------------------------------------------------------
-  Result<Written> put(std::string key, std::string value, PutOptions options = {});
+  Result<WriteResult> put(std::string key, std::string value, PutOptions options = {});
   // Returns not_found if the key does not exist.
   [[nodiscard]] Result<Entry> get(std::string key, GetOptions options = {});
   // Returns true if the key existed.
@@ -121,7 +121,7 @@ class Database {
   Result<int64_t> increment(std::string key, int64_t by = 1, WriteOptions options = {});
   // A token-bucket rate limiter that all clients share: atomically takes `limit.cost` tokens from
   // the bucket `name` if it has enough.
-  Result<Rated> rate_limit(std::string name, RateLimit limit, WriteOptions options = {});
+  Result<RateLimitResult> rate_limit(std::string name, RateLimit limit, WriteOptions options = {});
 
   // ---- many keys ----------------------------------------------------------------------------
   // These calls need one round of consensus for each Raft group that the keys belong to. They are
@@ -133,7 +133,7 @@ class Database {
   // Returns how many of the keys existed.
   Result<uint64_t> remove_many(Keys keys, WriteOptions options = {});
   Result<uint64_t> touch_many(Keys keys, Duration ttl, WriteOptions options = {});
-  Result<TxnDone> txn(Txn txn, WriteOptions options = {});
+  Result<TxnResult> txn(Txn txn, WriteOptions options = {});
   [[nodiscard]] Result<Page> scan(ScanOptions options, GetOptions how = {});
 
   // ---- indexes on a field of JSON values -----------------------------------------------------
@@ -157,20 +157,21 @@ class Database {
   [[nodiscard]] Result<std::vector<KeyspaceInfo>> keyspaces();
 
   // ---- futures ------------------------------------------------------------------------------
-  [[nodiscard]] std::future<Result<Written>> put_future(std::string key, std::string value,
-                                                        PutOptions options = {});
+  [[nodiscard]] std::future<Result<WriteResult>> put_future(std::string key, std::string value,
+                                                            PutOptions options = {});
   [[nodiscard]] std::future<Result<Entry>> get_future(std::string key, GetOptions options = {});
 
   // ---- callbacks, on the node's thread --------------------------------------------------------
-  void put_async(std::string key, std::string value, PutOptions options, Done<Written> done);
+  void put_async(std::string key, std::string value, PutOptions options, Done<WriteResult> done);
   void get_async(std::string key, GetOptions options, Done<Entry> done);
   void remove_async(std::string key, WriteOptions options, Done<bool> done);
   void touch_async(std::string key, Duration ttl, WriteOptions options, Done<bool> done);
   void increment_async(std::string key, int64_t by, WriteOptions options, Done<int64_t> done);
-  void rate_limit_async(std::string name, RateLimit limit, WriteOptions options, Done<Rated> done);
+  void rate_limit_async(std::string name, RateLimit limit, WriteOptions options,
+                        Done<RateLimitResult> done);
   void put_many_async(Pairs pairs, PutOptions options, Done<uint64_t> done);
   void get_many_async(Keys keys, GetOptions options, Done<std::vector<std::optional<Entry>>> done);
-  void txn_async(Txn txn, WriteOptions options, Done<TxnDone> done);
+  void txn_async(Txn txn, WriteOptions options, Done<TxnResult> done);
 
   // For the highest throughput: runs `action` on the node's thread, where it can call the internal
   // key-value API (kv/api.h) directly. This avoids a thread switch and a copy for each operation.

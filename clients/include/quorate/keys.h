@@ -14,7 +14,7 @@
 
 namespace quorate {
 
-struct Written {
+struct WriteResult {
   uint64_t version = 0;
   uint64_t revision = 0;
 };
@@ -58,7 +58,7 @@ struct RateLimit {
   uint64_t cost = 1;
 };
 
-struct Rated {
+struct RateLimitResult {
   bool allowed = false;
   uint64_t tokens_left = 0;
   Duration retry_after;  // zero if allowed

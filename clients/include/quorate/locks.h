@@ -56,7 +56,7 @@ struct LockSessionOptions {
   // - Another client has called break_lock(). The session notices within a third of the lease.
   // - The lease has expired, according to either the cluster or the local clock (which includes
   //   time in suspend). There are no further calls after that.
-  // Call lost() on the session and on each Held to find out what was lost.
+  // Call lost() on the session and on each LockGuard to find out what was lost.
   std::function<void()> on_lost = {};
 };
 
@@ -78,7 +78,7 @@ struct LockState {
 
 // The holders of a lock, and the waiters in queue order. Both lists may be truncated.
 struct LockInfo {
-  struct Party {
+  struct HolderOrWaiter {
     std::string owner = {};
     LockMode mode = LockMode::kExclusive;
     uint64_t count = 0;  // semaphore permits, or how often the holder has acquired the lock
@@ -86,8 +86,8 @@ struct LockInfo {
   };
   uint64_t holder_count = 0;
   uint64_t waiter_count = 0;
-  std::vector<Party> holders = {};
-  std::vector<Party> waiters = {};
+  std::vector<HolderOrWaiter> holders = {};
+  std::vector<HolderOrWaiter> waiters = {};
 };
 
 struct LockOptions {
@@ -96,12 +96,12 @@ struct LockOptions {
 };
 
 // One or more locks that are held. The destructor releases them.
-class Held {
+class LockGuard {
  public:
-  Held() = default;
-  ~Held() { release(); }
-  Held(Held&& other) noexcept { *this = std::move(other); }
-  Held& operator=(Held&& other) noexcept;
+  LockGuard() = default;
+  ~LockGuard() { release(); }
+  LockGuard(LockGuard&& other) noexcept { *this = std::move(other); }
+  LockGuard& operator=(LockGuard&& other) noexcept;
 
   // Returns the fencing token. It is larger than those of all earlier holders, and changes with an
   // upgrade. If several locks are held, it is the token of the first.
@@ -115,7 +115,7 @@ class Held {
 
  private:
   friend class LockSession;
-  friend class Grants;
+  friend class SessionGrants;
   struct Grant;
   LockSession* session_ = nullptr;
   std::shared_ptr<Grant> grant_;  // set whenever session_ is set
@@ -136,24 +136,26 @@ class LockSession {
 
   // Returns kTimeout if the lock does not become free in time (kPreconditionFailed if `wait` is
   // zero), kDeadlock if waiting would deadlock, and kLeaseLost if the session's lease has expired.
-  [[nodiscard]] Result<Held> acquire(std::string name, LockOptions options = {});
+  [[nodiscard]] Result<LockGuard> acquire(std::string name, LockOptions options = {});
   // Acquires all of the locks or none, all in the same mode. A client holds none of them while it
   // waits, so clients that get all their locks in one call cannot deadlock.
-  [[nodiscard]] Result<Held> acquire_many(std::vector<std::string> names, LockOptions options = {});
+  [[nodiscard]] Result<LockGuard> acquire_many(std::vector<std::string> names,
+                                               LockOptions options = {});
   // Like acquire_many() above, but acquires some locks exclusively and others shared.
   struct Names {
     std::vector<std::string> exclusive = {};
     std::vector<std::string> shared = {};
   };
-  [[nodiscard]] Result<Held> acquire_many(const Names& names, Duration wait = LockOptions().wait);
+  [[nodiscard]] Result<LockGuard> acquire_many(const Names& names,
+                                               Duration wait = LockOptions().wait);
   struct Permits {
     uint64_t count = 1;
     uint64_t limit = 1;  // total permits; all users of the semaphore must agree on it
   };
-  [[nodiscard]] Result<Held> acquire_permits(std::string name, Permits permits,
-                                             LockOptions options = {});
+  [[nodiscard]] Result<LockGuard> acquire_permits(std::string name, Permits permits,
+                                                  LockOptions options = {});
   // upgrade() converts a shared lock to an exclusive one, ahead of all waiters. It returns the new
-  // token, which later writes must use; Held::token() changes, too. downgrade() makes the lock
+  // token, which later writes must use; LockGuard::token() changes, too. downgrade() makes the lock
   // shared again and keeps the token.
   [[nodiscard]] Result<uint64_t> upgrade(const std::string& name, Duration wait);
   [[nodiscard]] Result<uint64_t> downgrade(const std::string& name);
@@ -184,11 +186,12 @@ class LockSession {
   [[nodiscard]] bool lost() const;
 
  private:
-  friend class Held;
+  friend class LockGuard;
   struct State;
   explicit LockSession(std::unique_ptr<State> state);
-  [[nodiscard]] Held hold(const std::vector<std::string>& names, uint64_t count, uint64_t token);
-  void release(const std::shared_ptr<Held::Grant>& grant);
+  [[nodiscard]] LockGuard hold(const std::vector<std::string>& names, uint64_t count,
+                               uint64_t token);
+  void release(const std::shared_ptr<LockGuard::Grant>& grant);
 
   std::unique_ptr<State> state_;
 };
@@ -198,10 +201,10 @@ class ReadWriteLock {
  public:
   ReadWriteLock(LockSession& session, std::string name)
       : session_(session), name_(std::move(name)) {}
-  [[nodiscard]] Result<Held> read(Duration wait = LockOptions().wait) {
+  [[nodiscard]] Result<LockGuard> read(Duration wait = LockOptions().wait) {
     return session_.acquire(name_, {true, wait});
   }
-  [[nodiscard]] Result<Held> write(Duration wait = LockOptions().wait) {
+  [[nodiscard]] Result<LockGuard> write(Duration wait = LockOptions().wait) {
     return session_.acquire(name_, {false, wait});
   }
 
@@ -216,7 +219,8 @@ class Semaphore {
  public:
   Semaphore(LockSession& session, std::string name, uint64_t limit)
       : session_(session), name_(std::move(name)), limit_(limit) {}
-  [[nodiscard]] Result<Held> acquire(uint64_t permits = 1, Duration wait = LockOptions().wait) {
+  [[nodiscard]] Result<LockGuard> acquire(uint64_t permits = 1,
+                                          Duration wait = LockOptions().wait) {
     return session_.acquire_permits(name_, {permits, limit_}, {false, wait});
   }
 
@@ -241,7 +245,7 @@ class Election {
  private:
   LockSession& session_;
   const std::string name_;
-  Held held_;
+  LockGuard held_;
 };
 
 // Blocks until `parties` processes have arrived, and then resets for the next round. It counts

@@ -93,14 +93,14 @@ class [[nodiscard]] Task {
     Task get_return_object() { return Task(Handle::from_promise(*this)); }
     std::suspend_always initial_suspend() noexcept { return {}; }
     auto final_suspend() noexcept {
-      struct Continue {
+      struct FinalAwaiter {
         bool await_ready() noexcept { return false; }
         std::coroutine_handle<> await_suspend(Handle handle) noexcept {
           return handle.promise().next_;
         }
         void await_resume() noexcept {}
       };
-      return Continue{};
+      return FinalAwaiter{};
     }
     void return_value(T value) { value_.emplace(std::move(value)); }
     void unhandled_exception() { std::terminate(); }

@@ -29,10 +29,10 @@ struct Reply {
 // sharing a {tag}.
 struct Txn {
   struct Compare {
-    enum class What : uint8_t { kVersion, kCreated, kRevision, kValue };
+    enum class Property : uint8_t { kVersion, kCreated, kRevision, kValue };
     enum class Relation : uint8_t { kEqual, kNotEqual, kLess, kGreater };
     std::string key;
-    What what = What::kVersion;  // A key that does not exist has version and revisions 0.
+    Property what = Property::kVersion;  // A key that does not exist has version and revisions 0.
     Relation relation = Relation::kEqual;
     uint64_t number = 0;
     std::string value = {};
@@ -45,7 +45,7 @@ struct Txn {
   std::vector<Command> otherwise = {};
 };
 
-struct TxnDone {
+struct TxnResult {
   bool held = false;  // true if `then` was executed
   uint64_t revision = 0;
   std::vector<Reply> answers;  // one for each executed command

@@ -31,23 +31,23 @@ uint64_t number_in(std::string_view name, std::string_view prefix, std::string_v
 
 // Reads the archive's status file, named `archived`. Returns nullopt if the file is missing or
 // damaged, and an error if its format version is unsupported.
-Result<std::optional<Archived>> read_archived(const std::string& path) {
+Result<std::optional<ArchiveStatus>> read_archived(const std::string& path) {
   Result<BlockReader> file = BlockReader::open(path);
   if (file.status().code() == Code::kPreconditionFailed) {
     return file.status();
   }
   if (!file.ok()) {
-    return std::optional<Archived>();
+    return std::optional<ArchiveStatus>();
   }
-  const auto block = file->next(BlockReader::Depth::kDecompress);
+  const auto block = file->next(BlockReader::ReadDepth::kDecompress);
   if (!block.ok() || !block->has_value()) {
-    return std::optional<Archived>();
+    return std::optional<ArchiveStatus>();
   }
   const FileHeader& header = file->header();
   const boost::json::object body = parse_object((*block)->body);
-  Archived archived{header.cluster,  get_bytes(body, "name"),
-                    header.timeline, get_number(body, "gap_ms"),
-                    header.position, Position::from_json(body).indexes};
+  ArchiveStatus archived{header.cluster,  get_bytes(body, "name"),
+                         header.timeline, get_number(body, "gap_ms"),
+                         header.position, Position::from_json(body).indexes};
   archived.stamps.resize(archived.reached.indexes.size());
   return std::optional(std::move(archived));
 }
@@ -55,7 +55,7 @@ Result<std::optional<Archived>> read_archived(const std::string& path) {
 }  // namespace
 
 Result<Archive> Archive::open(const std::string& directory) {
-  Result<std::optional<Archived>> archived = read_archived(directory + kArchivedName);
+  Result<std::optional<ArchiveStatus>> archived = read_archived(directory + kArchivedName);
   RETURN_IF_ERROR(archived);
   Archive archive{directory, std::move(*archived)};
   std::error_code error;
@@ -81,7 +81,7 @@ std::string Archive::new_base_path() {
 
 std::string Archive::new_log_path() { return directory + numbered("/log-", ++last_number, ".ql"); }
 
-Status Archive::save(const Archived& now) {
+Status Archive::save(const ArchiveStatus& now) {
   Result<BlockWriter> file =
       BlockWriter::create(directory + kArchivedName, BlockWriter::Mode::kWhole);
   RETURN_IF_ERROR(file);

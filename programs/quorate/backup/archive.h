@@ -19,7 +19,7 @@ namespace quorate::cli {
 
 // The contents of the archive's status file, named `archived`, which records how much of the log
 // has been stored durably.
-struct Archived {
+struct ArchiveStatus {
   std::string cluster = {};
   std::string name = {};  // the name under which the cluster retains its log for this archive
   uint64_t timeline = 0;
@@ -40,10 +40,10 @@ struct Archive {
   [[nodiscard]] std::string new_base_path();
   [[nodiscard]] std::string new_log_path();
   // Replaces the file `archived`, durably.
-  [[nodiscard]] Status save(const Archived& now);
+  [[nodiscard]] Status save(const ArchiveStatus& now);
 
   std::string directory;
-  std::optional<Archived> archived = {};       // empty if the file is missing or damaged
+  std::optional<ArchiveStatus> archived = {};  // empty if the file is missing or damaged
   std::map<uint64_t, std::string> bases = {};  // the paths, by number
   std::map<uint64_t, std::string> logs = {};
   uint64_t last_number = 0;

@@ -34,7 +34,7 @@ Status Archiver::run(const volatile bool& stop) {
     const Result<bool> is_idle = turn();
     if (!is_idle.ok()) {
       roll_back();
-      if (options_.once || row_of(is_idle.status().code()).retry == Retry::kNo) {
+      if (options_.once || row_of(is_idle.status().code()).retry == RetrySafety::kNo) {
         return is_idle.status();
       }
       if (!std::exchange(is_waiting, true)) {
@@ -85,7 +85,7 @@ Status Archiver::open() {
   Result<Archive> archive = Archive::open(options_.directory);
   RETURN_IF_ERROR(archive);
   archive_ = std::move(*archive);
-  written_ = archive_.archived.value_or(Archived());
+  written_ = archive_.archived.value_or(ArchiveStatus());
   needs_timeline_ = !archive_.archived.has_value();
   return check_files();
 }
@@ -97,7 +97,7 @@ Status Archiver::check_files() {
     return Status::success();
   }
   const auto& [number, path] = *archive_.bases.rbegin();
-  Result<Plan> plan = Plan::of_base(path, Plan::Depth::kSkip, silent_);
+  Result<RestorePlan> plan = RestorePlan::of_base(path, RestorePlan::ReadDepth::kSkip, silent_);
   if (plan.status().code() == Code::kPreconditionFailed) {
     return plan.status();
   }
@@ -114,7 +114,8 @@ Status Archiver::check_files() {
     return Status::success();
   }
   base_ms_ = plan->header().position.at_ms;
-  if (const Status status = plan->extend(archive_, number, {}, Plan::Depth::kSkip, silent_);
+  if (const Status status =
+          plan->extend(archive_, number, {}, RestorePlan::ReadDepth::kSkip, silent_);
       !status.ok()) {
     note_gap(status.message());
   }
@@ -170,12 +171,12 @@ Status Archiver::begin_timeline(const FileHeader& cluster) {
   base_.reset();
   base_ms_ = 0;
   marks_ = 0;
-  Archived begun{.cluster = cluster.cluster,
-                 .name = written_.name,
-                 .timeline = random_id(),
-                 .gap_ms = gap_.ok() ? written_.gap_ms : cluster.position.at_ms,
-                 .reached = cluster.position,
-                 .stamps = std::vector<uint64_t>(cluster.position.indexes.size())};
+  ArchiveStatus begun{.cluster = cluster.cluster,
+                      .name = written_.name,
+                      .timeline = random_id(),
+                      .gap_ms = gap_.ok() ? written_.gap_ms : cluster.position.at_ms,
+                      .reached = cluster.position,
+                      .stamps = std::vector<uint64_t>(cluster.position.indexes.size())};
   if (begun.name.empty()) {
     begun.name = client::new_idempotency_key().substr(0, kNameBytes);
   }
@@ -208,7 +209,7 @@ Status Archiver::copy_log() {
       if (index >= target_->indexes[group]) {
         continue;
       }
-      Target target("/cluster/backup/log");
+      UrlBuilder target("/cluster/backup/log");
       target.add("group", std::to_string(group));
       target.add("stamp", std::to_string(written_.stamps[group]));
       const Result<LogPage> page = ask_log(session_, target, group, index, target_->indexes[group]);
@@ -341,8 +342,8 @@ Status Archiver::prune() {
   // Verify the oldest base backup that will remain. If it is damaged, nothing is deleted, because a
   // restore then needs an older base backup.
   if (first_kept != 0 && first_kept != files->bases.begin()->first && first_kept != damaged_base_) {
-    const Result<Plan> plan =
-        Plan::of_base(files->bases[first_kept], Plan::Depth::kVerify, silent_);
+    const Result<RestorePlan> plan =
+        RestorePlan::of_base(files->bases[first_kept], RestorePlan::ReadDepth::kVerify, silent_);
     if (!plan.ok()) {
       damaged_base_ = first_kept;
       say("damaged", plan.status().message() + ". Keeping the older files");

@@ -65,13 +65,13 @@ class Archiver {
   const Options options_;
   File lock_;
   Archive archive_;
-  Archived written_;  // like archive_.archived, but including what is not synced yet
+  ArchiveStatus written_;  // like archive_.archived, but including what is not synced yet
   bool needs_timeline_ = false;
   Status gap_;
   std::optional<Position> target_;  // the position up to which the log is being copied
   uint64_t marks_ = 0;              // marks since the last rollback or new timeline
   std::optional<BlockWriter> log_;
-  Progress silent_;
+  ProgressReporter silent_;
   std::unique_ptr<BackupJob> base_;
   std::string base_path_;
   uint64_t base_ms_ = 0;       // the time of the newest base of this timeline; zero if it has none

@@ -24,8 +24,8 @@ namespace json = boost::json;
 
 // Runs the command `kRun`, but rejects a URL as its argument, because the command would mistake it
 // for a file name.
-template <Exit (*kRun)(Session&)>
-Exit with_local_path(Session& session) {
+template <ExitCode (*kRun)(Session&)>
+ExitCode with_local_path(Session& session) {
   const std::string& path = session.arguments().words[0];
   if (path.find("://") != std::string::npos) {
     return session.usage_error("'" + path +
@@ -37,7 +37,7 @@ Exit with_local_path(Session& session) {
 
 // ---- create, follow ----------------------------------------------------------------------------
 
-struct Written {
+struct BackupSummary {
   uint64_t at_ms = 0;
   uint64_t bytes = 0;
   std::vector<std::string> unchecked_nodes;
@@ -56,22 +56,22 @@ Result<Cutoffs> read_cutoffs(const Arguments& arguments) {
   return cutoffs;
 }
 
-Result<Written> write_backup(Session& session, const std::string& path,
-                             const BackupJob::Options& options) {
+Result<BackupSummary> write_backup(Session& session, const std::string& path,
+                                   const BackupJob::Options& options) {
   Result<BlockWriter> file = BlockWriter::create(path, BlockWriter::Mode::kWhole);
   RETURN_IF_ERROR(file);
-  Progress progress(&session.io());
+  ProgressReporter progress(&session.io());
   BackupJob job(session, std::move(*file), options, progress);
   for (;;) {
     const Result<bool> is_complete = job.step();
     RETURN_IF_ERROR(is_complete);
     if (*is_complete) {
-      return Written{job.at_ms(), job.bytes(), job.unchecked_nodes()};
+      return BackupSummary{job.at_ms(), job.bytes(), job.unchecked_nodes()};
     }
   }
 }
 
-Exit create(Session& asked) {
+ExitCode create(Session& asked) {
   const std::string& path = asked.arguments().words[0];
   const bool is_survivor = asked.arguments().has("--survivor");
   client::Options options = asked.client_options();
@@ -97,11 +97,11 @@ Exit create(Session& asked) {
   Session session(asked.arguments(), options, "backup help create", io);
   // Survive a closed output pipe, so that the nodes can still be told to release their snapshots.
   (void)std::signal(SIGPIPE, SIG_IGN);
-  const Result<Written> written =
+  const Result<BackupSummary> written =
       write_backup(session, path, {.is_survivor = is_survivor, .cutoffs = *cutoffs});
   if (!written.ok()) {
     const Status& status = written.status();
-    const bool may_lack_majority = !is_survivor && row_of(status.code()).retry != Retry::kNo;
+    const bool may_lack_majority = !is_survivor && row_of(status.code()).retry != RetrySafety::kNo;
     return session.fail(
         may_lack_majority
             ? status.saying(status.message() +
@@ -129,7 +129,7 @@ Exit create(Session& asked) {
         "Node " + node +
         " was not asked, and may have applied more. If you can, start it and repeat the backup.\n");
   }
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 volatile bool stop_was_asked = false;
@@ -154,7 +154,7 @@ Result<Archiver::Options> read_follow_options(const Arguments& arguments) {
 
 // Runs the archiver. SIGINT and SIGTERM only set a flag, so that the archiver can finish its
 // current step and sync its files before it exits.
-Exit follow(Session& session) {
+ExitCode follow(Session& session) {
   const Result<Archiver::Options> options = read_follow_options(session.arguments());
   if (!options.ok()) {
     return session.usage_error(options.status().message());
@@ -167,10 +167,10 @@ Exit follow(Session& session) {
   if (!status.ok()) {
     return session.fail(status);
   }
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
-Exit forget(Session& session) {
+ExitCode forget(Session& session) {
   const std::string& name = session.arguments().words[0];
   const Result<client::Answer> answer = session.call(
       {.method = "DELETE", .target = "/cluster/backup/archives/" + percent_encode(name)});
@@ -198,16 +198,17 @@ void print_range(Session& session, uint64_t from_ms, uint64_t to_ms) {
 
 // Verifies each base backup, and the log from there to the next base backup. Prints the time ranges
 // that can be restored.
-Status verify_archive(Session& session, const std::string& path, Progress& progress) {
+Status verify_archive(Session& session, const std::string& path, ProgressReporter& progress) {
   const Result<Archive> archive = Archive::open(path);
   RETURN_IF_ERROR(archive);
   Status problem;
   if (archive->bases.empty()) {
     problem = Status(Code::kNotFound, "no base backup found in " + path);
   }
-  std::map<uint64_t, Plan> plans;
+  std::map<uint64_t, RestorePlan> plans;
   for (const auto& [number, base] : archive->bases) {
-    Result<Plan> plan = Plan::of_base(base, Plan::Depth::kVerify, progress);
+    Result<RestorePlan> plan =
+        RestorePlan::of_base(base, RestorePlan::ReadDepth::kVerify, progress);
     if (problem.ok()) {
       problem = plan.status();
     }
@@ -217,7 +218,7 @@ Status verify_archive(Session& session, const std::string& path, Progress& progr
   }
   uint64_t from_ms = 0;
   for (auto at = plans.begin(); at != plans.end(); ++at) {
-    Plan& plan = at->second;
+    RestorePlan& plan = at->second;
     if (from_ms == 0) {
       from_ms = plan.as_of_ms();
     }
@@ -227,7 +228,7 @@ Status verify_archive(Session& session, const std::string& path, Progress& progr
       until_ms = std::next(at)->second.as_of_ms();
     }
     const Status status =
-        plan.extend(*archive, at->first, until_ms, Plan::Depth::kVerify, progress);
+        plan.extend(*archive, at->first, until_ms, RestorePlan::ReadDepth::kVerify, progress);
     // The log should reach the next base backup without a gap. kPreconditionFailed does not mean
     // that entries were lost, only that the archiver has not yet copied the log up to the time of
     // the next base backup.
@@ -243,9 +244,9 @@ Status verify_archive(Session& session, const std::string& path, Progress& progr
   return problem;
 }
 
-Exit verify(Session& session) {
+ExitCode verify(Session& session) {
   const std::string& path = session.arguments().words[0];
-  Progress progress(&session.io());
+  ProgressReporter progress(&session.io());
   std::error_code ignored;
   if (std::filesystem::is_directory(path, ignored)) {
     const Status status = verify_archive(session, path, progress);
@@ -253,15 +254,16 @@ Exit verify(Session& session) {
     if (!status.ok()) {
       return session.fail(status);
     }
-    return Exit::kDone;
+    return ExitCode::kDone;
   }
-  const Result<Plan> plan = Plan::of_base(path, Plan::Depth::kVerify, progress);
+  const Result<RestorePlan> plan =
+      RestorePlan::of_base(path, RestorePlan::ReadDepth::kVerify, progress);
   progress.clear();
   if (!plan.ok()) {
     return session.fail(plan.status());
   }
   print_range(session, plan->as_of_ms(), plan->as_of_ms());
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 // ---- the command table --------------------------------------------------------------------------
@@ -336,7 +338,7 @@ const Command kCommands[] = {
 
 std::span<const Command> backup_commands() { return kCommands; }
 
-Exit backup_main(const std::vector<std::string>& words, Io& io) {
+ExitCode backup_main(const std::vector<std::string>& words, Io& io) {
   constexpr std::string_view kIntro =
       "Backups of a running cluster: one file with checksums, or an archive of every change.";
   // "quorate backup FILE" is short for "quorate backup create FILE". In the short form, FILE must
@@ -352,7 +354,7 @@ Exit backup_main(const std::vector<std::string>& words, Io& io) {
   return run_command("backup", kIntro, kCommands, whole, io);
 }
 
-Exit restore_main(const std::vector<std::string>& words, Io& io) {
+ExitCode restore_main(const std::vector<std::string>& words, Io& io) {
   std::vector<std::string> whole = {"restore"};
   whole.insert(whole.end(), words.begin(), words.end());
   if (!words.empty() && words[0] == "help") {

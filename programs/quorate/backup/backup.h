@@ -11,7 +11,7 @@
 namespace quorate::cli {
 
 [[nodiscard]] std::span<const Command> backup_commands();
-[[nodiscard]] Exit backup_main(const std::vector<std::string>& words, Io& io);
-[[nodiscard]] Exit restore_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode backup_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode restore_main(const std::vector<std::string>& words, Io& io);
 
 }  // namespace quorate::cli

@@ -198,7 +198,7 @@ Status BlockReader::read_header() {
                                                  ": use the release that wrote it");
   }
   seed_ = reader.u32();
-  const Result<std::optional<Block>> first = next(Depth::kDecompress);
+  const Result<std::optional<Block>> first = next(ReadDepth::kDecompress);
   RETURN_IF_ERROR(first);
   if (!first->has_value() || (*first)->kind != BlockKind::kHeader) {
     return damaged();
@@ -216,7 +216,7 @@ Result<std::string> BlockReader::read(size_t bytes) {
   return buffer;
 }
 
-Result<std::optional<Block>> BlockReader::next(Depth depth) {
+Result<std::optional<Block>> BlockReader::next(ReadDepth depth) {
   block_offset_ = offset_;
   if (std::ungetc(std::fgetc(file_.get()), file_.get()) == EOF) {
     if (std::ferror(file_.get()) != 0) {
@@ -237,9 +237,9 @@ Result<std::optional<Block>> BlockReader::next(Depth depth) {
     return damaged();
   }
   if (block.kind == BlockKind::kMark) {
-    depth = Depth::kDecompress;
+    depth = ReadDepth::kDecompress;
   }
-  if (depth == Depth::kSkip) {
+  if (depth == ReadDepth::kSkip) {
     RETURN_IF_ERROR(seek(offset_ + packed_bytes - 1));
     RETURN_IF_ERROR(read(1));  // a seek also succeeds beyond the end of the file
     return std::optional(std::move(block));
@@ -248,7 +248,7 @@ Result<std::optional<Block>> BlockReader::next(Depth depth) {
   if (!packed.ok() || crc32c(*packed) != packed_crc) {
     return damaged();
   }
-  if (depth == Depth::kDecompress) {
+  if (depth == ReadDepth::kDecompress) {
     block.body.resize(body_bytes);
     if (ZSTD_decompress(block.body.data(), body_bytes, packed->data(), packed_bytes) !=
         body_bytes) {

@@ -109,16 +109,16 @@ class BlockWriter {
 class BlockReader {
  public:
   // Says how much of a block's body next() reads.
-  enum class Depth : uint8_t { kSkip, kVerify, kDecompress };
+  enum class ReadDepth : uint8_t { kSkip, kVerify, kDecompress };
 
-  // Opens a file and reads its header. The path "-" means standard input, where Depth::kSkip and
-  // seek() cannot be used.
+  // Opens a file and reads its header. The path "-" means standard input, where ReadDepth::kSkip
+  // and seek() cannot be used.
   [[nodiscard]] static Result<BlockReader> open(const std::string& path);
 
   // Returns the next block, or nullopt at the end of the file. `depth` says whether the body is
   // skipped, only verified, or decompressed. The body of a kMark block (a log position that the
   // archive has reached) is always read.
-  [[nodiscard]] Result<std::optional<Block>> next(Depth depth);
+  [[nodiscard]] Result<std::optional<Block>> next(ReadDepth depth);
   [[nodiscard]] Status seek(uint64_t offset);
   [[nodiscard]] uint64_t offset() const { return offset_; }
   [[nodiscard]] const FileHeader& header() const { return header_; }

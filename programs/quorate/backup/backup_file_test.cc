@@ -32,8 +32,8 @@ class BackupFile : public ::testing::Test {
   }
   bool is_accepted(const std::string& bytes) {
     std::ofstream(path_, std::ios::binary) << bytes;
-    Progress silent;
-    const bool is_ok = Plan::of_base(path_, Plan::Depth::kVerify, silent).ok();
+    ProgressReporter silent;
+    const bool is_ok = RestorePlan::of_base(path_, RestorePlan::ReadDepth::kVerify, silent).ok();
     std::filesystem::remove(path_);
     return is_ok;
   }

@@ -8,7 +8,7 @@
 namespace quorate::cli {
 
 Result<FileHeader> ask_position(Session& session, bool is_survivor, const Cutoffs& cutoffs) {
-  Target target("/cluster/backup/position");
+  UrlBuilder target("/cluster/backup/position");
   if (is_survivor) {
     target.add("survivor", "true");
   }
@@ -37,7 +37,7 @@ Result<FileHeader> ask_position(Session& session, bool is_survivor, const Cutoff
   return header;
 }
 
-Result<LogPage> ask_log(Session& session, Target target, uint32_t group, uint64_t after,
+Result<LogPage> ask_log(Session& session, UrlBuilder target, uint32_t group, uint64_t after,
                         uint64_t through) {
   target.add("after", std::to_string(after)).add("through", std::to_string(through));
   Result<client::Answer> answer = session.call({.target = target.text()});
@@ -56,7 +56,7 @@ BackupJob::~BackupJob() {
   options.timeout = std::min(options.timeout, Duration::seconds(1));
   client::HttpClient http(options);
   for (const uint64_t node : std::set<uint64_t>(nodes_.begin(), nodes_.end())) {
-    Target target("/cluster/backup/close");
+    UrlBuilder target("/cluster/backup/close");
     target.add("backup", std::to_string(id_)).add("node", std::to_string(node));
     if (node != 0) {
       (void)http.call({.method = "POST", .target = target.text(), .idempotent = true});
@@ -120,8 +120,8 @@ void BackupJob::keep_alive() {
   }
 }
 
-Target BackupJob::target_of_group(std::string_view step, uint32_t group) const {
-  Target target("/cluster/backup/" + std::string(step));
+UrlBuilder BackupJob::target_of_group(std::string_view step, uint32_t group) const {
+  UrlBuilder target("/cluster/backup/" + std::string(step));
   target.add("backup", std::to_string(id_)).add("group", std::to_string(group));
   target.add("node", std::to_string(nodes_[group]));
   if (options_.cutoffs.contains(group)) {
@@ -135,7 +135,7 @@ Target BackupJob::target_of_group(std::string_view step, uint32_t group) const {
 
 Status BackupJob::open_snapshot() {
   constexpr uint64_t kPauseMillisMax = 50;
-  const Target target = target_of_group("open", group_);
+  const UrlBuilder target = target_of_group("open", group_);
   const Result<client::Answer> answer = session_.call({.method = "POST", .target = target.text()});
   RETURN_IF_ERROR(answer);
   const boost::json::object opened = object_of(answer);

@@ -37,7 +37,7 @@ struct LogPage {
 };
 // Fetches one page of a group's log entries, from the index range (after, through]. `target` is the
 // path /cluster/backup/log with any further parameters.
-[[nodiscard]] Result<LogPage> ask_log(Session& session, Target target, uint32_t group,
+[[nodiscard]] Result<LogPage> ask_log(Session& session, UrlBuilder target, uint32_t group,
                                       uint64_t after, uint64_t through);
 
 class BackupJob {
@@ -48,7 +48,7 @@ class BackupJob {
     Cutoffs cutoffs = {};
   };
 
-  BackupJob(Session& session, BlockWriter file, const Options& options, Progress& progress)
+  BackupJob(Session& session, BlockWriter file, const Options& options, ProgressReporter& progress)
       : session_(session), file_(std::move(file)), options_(options), progress_(progress) {}
   // Tells the nodes to release the snapshots.
   ~BackupJob();
@@ -70,7 +70,7 @@ class BackupJob {
   [[nodiscard]] Status copy_log();
   [[nodiscard]] Status copy_snapshot();
   void keep_alive();
-  [[nodiscard]] Target target_of_group(std::string_view step, uint32_t group) const;
+  [[nodiscard]] UrlBuilder target_of_group(std::string_view step, uint32_t group) const;
   void next_group() {
     ++group_;
     copied_ = 0;
@@ -79,7 +79,7 @@ class BackupJob {
   Session& session_;
   BlockWriter file_;
   const Options options_;
-  Progress& progress_;
+  ProgressReporter& progress_;
   const uint64_t id_ = random_id();
   FileHeader header_;
   std::vector<uint64_t> nodes_;  // for each group, the node that has opened its snapshot, or zero

@@ -41,7 +41,7 @@ typename V::Answer query_of(const M& machine, const V& query, Stamp now) {
 // that a large key could exceed.
 class RebuiltPeer final : public Peer {
  public:
-  RebuiltPeer(Rebuilt& group, kv::KeyspaceId keyspace, Stamp now)
+  RebuiltPeer(RebuiltState& group, kv::KeyspaceId keyspace, Stamp now)
       : group_(group), keyspace_(keyspace), now_(now) {}
 
   Result<std::vector<ReplyTree>> run(const std::vector<Strings>& commands) override {
@@ -50,17 +50,17 @@ class RebuiltPeer final : public Peer {
       std::string words;
       redis::append_command(std::vector<std::string_view>(command.begin(), command.end()), words);
       std::string body;
-      kv::encode(kv::Run{.keyspace = kv::parent_keyspace(keyspace_),
-                         .db = kv::db_of(keyspace_),
-                         .commands = words,
-                         .level = state::kFormatLevel},
+      kv::encode(kv::RedisBatch{.keyspace = kv::parent_keyspace(keyspace_),
+                                .db = kv::db_of(keyspace_),
+                                .commands = words,
+                                .level = state::kFormatLevel},
                  body);
       const std::string encoded = group_.apply(ServiceId::kKv, body, now_);
       const kv::Answer answer = kv::decode_answer(encoded);
       if (const auto* const status = std::get_if<Status>(&answer)) {
         return *status;
       }
-      std::string_view reply = std::get<kv::Ran>(answer).replies;
+      std::string_view reply = std::get<kv::BatchResult>(answer).replies;
       if (!kv::take_reply(reply, replies.emplace_back())) {
         return Status(Code::kInternal, command.front() + " cannot read a backup");
       }
@@ -69,7 +69,7 @@ class RebuiltPeer final : public Peer {
   }
 
  private:
-  Rebuilt& group_;
+  RebuiltState& group_;
   const kv::KeyspaceId keyspace_;
   const Stamp now_;
 };
@@ -164,7 +164,7 @@ class AtomicWriter final : public KeySink {
  public:
   // `shift_millis` is added to all expiry times. With --shift-ttls it is the age of the backup, so
   // that each key gets the TTL that it had left then.
-  AtomicWriter(Peer& target, bool keeps_existing, int64_t shift_millis, Progress& progress)
+  AtomicWriter(Peer& target, bool keeps_existing, int64_t shift_millis, ProgressReporter& progress)
       : target_(target),
         expirer_(target),
         writer_(expirer_),
@@ -199,7 +199,7 @@ class AtomicWriter final : public KeySink {
       staged_.push_back(
           {key, tag_in_slot_of(key) + ":quorate-restore:" + std::to_string(next_name_++)});
     }
-    Staged& staged = staged_.back();
+    StagedKey& staged = staged_.back();
     if (name == "PEXPIREAT") {
       staged.expires_millis = millis;
       return Status::success();
@@ -222,13 +222,13 @@ class AtomicWriter final : public KeySink {
   }
 
   Status finish() {
-    for (Staged& staged : staged_) {
+    for (StagedKey& staged : staged_) {
       for (Strings& command : staged.field_expiries) {
         RETURN_IF_ERROR(writer_.add_command(staged.name, std::move(command)));
       }
     }
     RETURN_IF_ERROR(writer_.finish());
-    for (const Staged& staged : staged_) {
+    for (const StagedKey& staged : staged_) {
       if (auto failure = writer_.failures.extract(staged.name)) {
         failures.emplace(staged.key, failure.mapped());
       }
@@ -245,7 +245,7 @@ class AtomicWriter final : public KeySink {
   // frees their memory at once; the error may have been that the cluster reached its memory limit.
   void discard() {
     std::vector<Strings> commands;
-    for (const Staged& staged : staged_) {
+    for (const StagedKey& staged : staged_) {
       commands.push_back({"DEL", staged.name});
       if (commands.size() == kKeysAtOnce || &staged == &staged_.back()) {
         (void)target_.run(std::exchange(commands, {}));
@@ -254,7 +254,7 @@ class AtomicWriter final : public KeySink {
   }
 
  private:
-  struct Staged {
+  struct StagedKey {
     std::string key;
     std::string name;  // the temporary key under which the collection is built
     int64_t expires_millis = 0;
@@ -274,16 +274,16 @@ class AtomicWriter final : public KeySink {
     }
   };
 
-  Status rename(std::span<const Staged> all) {
+  Status rename(std::span<const StagedKey> all) {
     std::vector<Strings> commands;
-    for (const Staged& staged : all) {
+    for (const StagedKey& staged : all) {
       commands.push_back({"PTTL", staged.name});
     }
     const Result<std::vector<ReplyTree>> ttls = target_.run(std::exchange(commands, {}));
     RETURN_IF_ERROR(ttls);
-    std::vector<const Staged*> ready;
+    std::vector<const StagedKey*> ready;
     for (size_t at = 0; at < all.size(); ++at) {
-      const Staged& staged = all[at];
+      const StagedKey& staged = all[at];
       const bool is_whole = staged.is_created && (*ttls)[at].number > kRemainderTtlMillis;
       if (staged.is_created && !is_whole && !staged.has_expired()) {
         failures.emplace(staged.key, "the key was evicted or expired while it was being copied");
@@ -295,8 +295,8 @@ class AtomicWriter final : public KeySink {
     // Set the final expiry times, and check the replies before the keys get their real names. If
     // the cluster refuses PEXPIREAT, for example after a clock jump, the key must not appear with
     // the wrong TTL.
-    std::vector<const Staged*> expiring;
-    for (const Staged* staged : ready) {
+    std::vector<const StagedKey*> expiring;
+    for (const StagedKey* staged : ready) {
       if (staged->expires_millis != 0) {
         expiring.push_back(staged);
         commands.push_back({"PEXPIREAT", staged->name, std::to_string(staged->expires_millis)});
@@ -305,8 +305,8 @@ class AtomicWriter final : public KeySink {
     RETURN_IF_ERROR(run_for(expiring, std::exchange(commands, {})));
     // A key that must not expire needs a PERSIST to remove its temporary TTL. Send the PERSIST in
     // the same request as the RENAME, so that an interruption leaves no permanent temporary key.
-    std::vector<const Staged*> owners;
-    for (const Staged* staged : ready) {
+    std::vector<const StagedKey*> owners;
+    for (const StagedKey* staged : ready) {
       if (failures.contains(staged->key)) {
         continue;
       }
@@ -316,14 +316,15 @@ class AtomicWriter final : public KeySink {
       commands.push_back({keeps_existing_ ? "RENAMENX" : "RENAME", staged->name, staged->key});
       owners.resize(commands.size(), staged);
     }
-    for (const Staged& staged : all) {
+    for (const StagedKey& staged : all) {
       commands.push_back({"DEL", staged.name});
     }
     return run_for(owners, commands);
   }
 
   // Runs the commands, and records an error of `commands[i]` as a failure of the key `owners[i]`.
-  Status run_for(const std::vector<const Staged*>& owners, const std::vector<Strings>& commands) {
+  Status run_for(const std::vector<const StagedKey*>& owners,
+                 const std::vector<Strings>& commands) {
     if (commands.empty()) {
       return Status::success();
     }
@@ -343,15 +344,15 @@ class AtomicWriter final : public KeySink {
   KeyWriter writer_;
   const bool keeps_existing_;
   const int64_t shift_millis_;
-  Progress& progress_;
+  ProgressReporter& progress_;
   uint64_t next_name_ = random_id();
-  std::vector<Staged> staged_;
+  std::vector<StagedKey> staged_;
 };
 
-class Copier {
+class LogicalRestorer {
  public:
-  Copier(Session& session, const Plan& plan, const CopyOptions& options, Progress& progress,
-         Restored& restored)
+  LogicalRestorer(Session& session, const RestorePlan& plan, const CopyOptions& options,
+                  ProgressReporter& progress, RestoreCounts& restored)
       : session_(session),
         plan_(plan),
         options_(options),
@@ -369,20 +370,20 @@ class Copier {
   Status create_keyspace(kv::Keyspace& keyspace);
   Status change_keyspace(const std::string& name, const boost::json::object& settings);
   Status copy_group(uint32_t number);
-  Status copy_keys(Rebuilt& group, const kv::Keyspace& keyspace);
+  Status copy_keys(RebuiltState& group, const kv::Keyspace& keyspace);
   Status copy_page(Peer& source, const std::string& keyspace, Strings keys);
-  Status copy_scripts(Rebuilt& group, const kv::Keyspace& keyspace);
+  Status copy_scripts(RebuiltState& group, const kv::Keyspace& keyspace);
   Status copy_queue(const queue::State& queues, const std::string& name);
-  [[nodiscard]] queue::Restore restore_of(const queue::Copied& page, uint64_t partitions) const;
+  [[nodiscard]] queue::Restore restore_of(const queue::ExportPage& page, uint64_t partitions) const;
   Status copy_jobs(const stream::State& jobs);
   Status copy_caches(const meta::State& catalogue);
   Status finish();
 
   Session& session_;
-  const Plan& plan_;
+  const RestorePlan& plan_;
   const CopyOptions& options_;
-  Progress& progress_;
-  Restored& restored_;
+  ProgressReporter& progress_;
+  RestoreCounts& restored_;
   const Stamp then_;  // the moment of the backup
   const Stamp now_;   // the time against which TTLs are judged
   std::vector<kv::Keyspace> keyspaces_;
@@ -393,8 +394,8 @@ class Copier {
   std::set<std::pair<std::string, std::string>> indexes_;  // the keyspace and the request body
 };
 
-Status Copier::run() {
-  const Result<Rebuilt> meta = plan_.rebuild(0, progress_);
+Status LogicalRestorer::run() {
+  const Result<RebuiltState> meta = plan_.rebuild(0, progress_);
   RETURN_IF_ERROR(meta);
   const auto& catalogue = meta->service<meta::State>(ServiceId::kMeta);
   RETURN_IF_ERROR(select_keyspaces(catalogue));
@@ -422,17 +423,17 @@ Status Copier::run() {
 
 // Fills keyspaces_ with the keyspaces to restore. Each keyspace is followed by its Redis databases
 // 1 to 15, which have no settings of their own.
-Status Copier::select_keyspaces(const meta::State& catalogue) {
+Status LogicalRestorer::select_keyspaces(const meta::State& catalogue) {
   std::vector<kv::Keyspace> parents = {{.name = std::string(kv::kDefaultKeyspace)}};
   for (uint32_t group = 1; group <= plan_.header().partitions; ++group) {
     parents.front().partitions.emplace_back(group);
   }
-  for (const meta::Object& object : catalogue.objects(ServiceId::kKv)) {
+  for (const meta::CatalogObject& object : catalogue.objects(ServiceId::kKv)) {
     const Result<kv::KeyspaceSettings> settings = kv::decode_settings(object.options);
     RETURN_IF_ERROR(settings);
     if (object.name == kv::kDefaultKeyspace) {
       parents.front().settings = *settings;
-    } else if (settings->stage != kv::KeyspaceSettings::Stage::kDropping) {
+    } else if (settings->stage != kv::KeyspaceSettings::LifecycleStage::kDropping) {
       parents.push_back({object.name, kv::KeyspaceId(static_cast<uint32_t>(object.id)), object.id,
                          object.partitions, *settings});
     }
@@ -469,7 +470,7 @@ Status Copier::select_keyspaces(const meta::State& catalogue) {
 // copied. An existing keyspace keeps its settings, with two exceptions. The default keyspace gets
 // those from the backup. A keyspace without a quota gets the backup's quota, because an interrupted
 // restore may have created it.
-Status Copier::create_keyspace(kv::Keyspace& keyspace) {
+Status LogicalRestorer::create_keyspace(kv::Keyspace& keyspace) {
   boost::json::object settings = {{"compress_above", keyspace.settings.compress_above}};
   if (keyspace.object == 0) {
     const bool is_usual = keyspace.settings.compress_above == limits::kKvCompressAboveDefault;
@@ -492,7 +493,8 @@ Status Copier::create_keyspace(kv::Keyspace& keyspace) {
   return there.status();
 }
 
-Status Copier::change_keyspace(const std::string& name, const boost::json::object& settings) {
+Status LogicalRestorer::change_keyspace(const std::string& name,
+                                        const boost::json::object& settings) {
   return session_
       .write({.method = "PUT",
               .target = "/v1/keyspaces/" + percent_encode(name),
@@ -500,7 +502,7 @@ Status Copier::change_keyspace(const std::string& name, const boost::json::objec
       .status();
 }
 
-Status Copier::finish() {
+Status LogicalRestorer::finish() {
   for (const kv::Keyspace& keyspace : keyspaces_) {
     const kv::KeyspaceSettings& settings = keyspace.settings;
     if (settings.keys_max != 0 || settings.bytes_max != 0) {
@@ -509,7 +511,7 @@ Status Copier::finish() {
     }
   }
   for (const auto& [keyspace, body] : indexes_) {
-    const Target target = Target("/v1/kv:create_index").add("keyspace", keyspace);
+    const UrlBuilder target = UrlBuilder("/v1/kv:create_index").add("keyspace", keyspace);
     RETURN_IF_ERROR(post(session_, target.text(), parse_object(body)));
   }
   for (const auto& [name, settings] : queue_settings_) {
@@ -520,8 +522,8 @@ Status Copier::finish() {
 
 // ---- keys ---------------------------------------------------------------------------------------
 
-Status Copier::copy_group(uint32_t number) {
-  Result<Rebuilt> group = plan_.rebuild(number, progress_);
+Status LogicalRestorer::copy_group(uint32_t number) {
+  Result<RebuiltState> group = plan_.rebuild(number, progress_);
   RETURN_IF_ERROR(group);
   progress_.begin("copying group " + std::to_string(number));
   for (const kv::Keyspace& keyspace : keyspaces_) {
@@ -545,13 +547,13 @@ Status Copier::copy_group(uint32_t number) {
   return copy_jobs(group->service<stream::State>(ServiceId::kStream));
 }
 
-Status Copier::copy_keys(Rebuilt& group, const kv::Keyspace& keyspace) {
+Status LogicalRestorer::copy_keys(RebuiltState& group, const kv::Keyspace& keyspace) {
   RebuiltPeer source(group, keyspace.id, now_);
   std::string begin = options_.prefix.value_or("");
   const std::string end = kv::prefix_end(begin);
   for (bool has_more = true; has_more;) {
     const kv::Scan scan{.keyspace = keyspace.id, .range = {begin, end}, .with_values = false};
-    const kv::Page page = query_of(group.service<kv::State>(ServiceId::kKv), scan, then_);
+    const kv::ScanPage page = query_of(group.service<kv::State>(ServiceId::kKv), scan, then_);
     Strings keys;
     for (const kv::Item& item : page.items) {
       if (item.expires <= now_) {
@@ -571,7 +573,7 @@ Status Copier::copy_keys(Rebuilt& group, const kv::Keyspace& keyspace) {
   return Status::success();
 }
 
-Status Copier::copy_page(Peer& source, const std::string& keyspace, Strings keys) {
+Status LogicalRestorer::copy_page(Peer& source, const std::string& keyspace, Strings keys) {
   KeyspacePeer target(session_, keyspace);
   if (options_.keeps_existing) {
     const Result<Strings> kept = existing_keys(target, keys);
@@ -604,7 +606,7 @@ Status Copier::copy_page(Peer& source, const std::string& keyspace, Strings keys
 // Copies the Redis settings, scripts and functions of a keyspace. Its index definitions are saved
 // in indexes_, to be created later. Scripts that were cached only by EVAL are skipped: copying a
 // script takes a SCRIPT LOAD, which would exempt the script from eviction.
-Status Copier::copy_scripts(Rebuilt& group, const kv::Keyspace& keyspace) {
+Status LogicalRestorer::copy_scripts(RebuiltState& group, const kv::Keyspace& keyspace) {
   const auto& keys = group.service<kv::State>(ServiceId::kKv);
   for (const kv::IndexList::Index& index :
        query_of(keys, kv::Indexes{keyspace.id}, then_).indexes) {
@@ -649,7 +651,7 @@ Status Copier::copy_scripts(Rebuilt& group, const kv::Keyspace& keyspace) {
 
 // Copies one group's partition of a queue. The target queue stays paused until all messages are
 // copied, so that consumers cannot receive messages with the same key out of order.
-Status Copier::copy_queue(const queue::State& queues, const std::string& name) {
+Status LogicalRestorer::copy_queue(const queue::State& queues, const std::string& name) {
   const queue::Settings settings = query_of(queues, queue::Info{name}, then_).settings;
   // Each partition needs a group of its own, and this cluster may have fewer groups.
   const uint64_t partitions = std::min<uint64_t>(settings.partitions, options_.target_groups);
@@ -661,10 +663,10 @@ Status Copier::copy_queue(const queue::State& queues, const std::string& name) {
     RETURN_IF_ERROR(ask(session_, first));
     restored_.queues.insert(name);
   }
-  queue::Copy copy{.queue = name};
+  queue::Export copy{.queue = name};
   std::string after_id;
   for (bool has_more = true; has_more;) {
-    const queue::Copied page = query_of(queues, copy, then_);
+    const queue::ExportPage page = query_of(queues, copy, then_);
     queue::Restore all = restore_of(page, partitions < settings.partitions ? partitions : 0);
     all.queue = name;
     // Send the messages first, and then the deduplication ids in batches. `all.through` raises the
@@ -699,7 +701,8 @@ Status Copier::copy_queue(const queue::State& queues, const std::string& name) {
 // number. A producer's retry is routed by its message key, which is not stored with the
 // deduplication id, so the id's new partition is unknown. Each id is therefore added once per
 // partition, with a message number that selects that partition.
-queue::Restore Copier::restore_of(const queue::Copied& page, uint64_t partitions) const {
+queue::Restore LogicalRestorer::restore_of(const queue::ExportPage& page,
+                                           uint64_t partitions) const {
   const auto span = [](Stamp from, Stamp to) {
     return Duration::millis(std::clamp<int64_t>(to.millis() - from.millis(), 0,
                                                 static_cast<int64_t>(limits::kTtlMillisMax)));
@@ -725,7 +728,7 @@ queue::Restore Copier::restore_of(const queue::Copied& page, uint64_t partitions
       restore.messages.push_back(std::move(item));
     }
   }
-  for (const queue::Copied::Id& id : page.ids) {
+  for (const queue::ExportPage::Id& id : page.ids) {
     const Duration left =
         std::min(span(now_, id.end), Duration::millis(limits::kQueueDedupMillisMax));
     for (uint64_t at = 0; left > Duration() && at < std::max<uint64_t>(partitions, 1); ++at) {
@@ -738,7 +741,7 @@ queue::Restore Copier::restore_of(const queue::Copied& page, uint64_t partitions
 
 // Copies the stream jobs that the cluster does not have yet. A copied job has no checkpoint, and
 // does not run until the user resumes it.
-Status Copier::copy_jobs(const stream::State& jobs) {
+Status LogicalRestorer::copy_jobs(const stream::State& jobs) {
   for (const stream::JobPage::Summary& each : query_of(jobs, stream::List(), then_).jobs) {
     const stream::JobDetails job = query_of(jobs, stream::Info{each.name, each.pool}, then_);
     const std::string held = "restored from a backup, where it was " + word_for(job.course.state) +
@@ -762,8 +765,8 @@ Status Copier::copy_jobs(const stream::State& jobs) {
 }
 
 // Copies the settings of the caches, except for caches that are already configured in the cluster.
-Status Copier::copy_caches(const meta::State& catalogue) {
-  for (const meta::Object& object : catalogue.objects(ServiceId::kCache)) {
+Status LogicalRestorer::copy_caches(const meta::State& catalogue) {
+  for (const meta::CatalogObject& object : catalogue.objects(ServiceId::kCache)) {
     const Result<cache::Settings> settings = cache::decode_settings(object.options);
     RETURN_IF_ERROR(settings);
     if (settings->is_leaving ||
@@ -792,7 +795,7 @@ Status Copier::copy_caches(const meta::State& catalogue) {
 
 }  // namespace
 
-void list_queues(const Rebuilt& group, std::set<std::string>& names) {
+void list_queues(const RebuiltState& group, std::set<std::string>& names) {
   const auto& queues = group.service<queue::State>(ServiceId::kQueue);
   for (queue::QueuePage page{.more = true}; page.more;) {
     const std::string after(page.queues.empty() ? "" : page.queues.back().name);
@@ -814,10 +817,10 @@ Strings selected_databases(const CopyOptions& options) {
   return names;
 }
 
-Status copy_into_cluster(Session& session, const Plan& plan, const CopyOptions& options,
-                         Progress& progress, Restored& restored) {
-  const Status status = Copier(session, plan, options, progress, restored).run();
-  if (exit_of(status.code()) == Exit::kUnavailable) {
+Status copy_into_cluster(Session& session, const RestorePlan& plan, const CopyOptions& options,
+                         ProgressReporter& progress, RestoreCounts& restored) {
+  const Status status = LogicalRestorer(session, plan, options, progress, restored).run();
+  if (exit_of(status.code()) == ExitCode::kUnavailable) {
     // "Unavailable" would tell the user that nothing was done, but some keys may have been written.
     return Status(Code::kUnknownOutcome, "the restore is incomplete: " + status.message());
   }

@@ -27,7 +27,7 @@ struct CopyOptions {
   uint64_t target_partitions = 1;
 };
 
-struct Restored {
+struct RestoreCounts {
   uint64_t keys = 0;
   uint64_t kept = 0;     // keys that were skipped because the cluster already has them
   uint64_t expired = 0;  // keys that were skipped because they have expired since the backup
@@ -44,10 +44,10 @@ struct Restored {
 [[nodiscard]] std::vector<std::string> selected_databases(const CopyOptions& options);
 
 // Adds the names of a group's queues to `names`.
-void list_queues(const Rebuilt& group, std::set<std::string>& names);
+void list_queues(const RebuiltState& group, std::set<std::string>& names);
 
-[[nodiscard]] Status copy_into_cluster(Session& session, const Plan& plan,
-                                       const CopyOptions& options, Progress& progress,
-                                       Restored& restored);
+[[nodiscard]] Status copy_into_cluster(Session& session, const RestorePlan& plan,
+                                       const CopyOptions& options, ProgressReporter& progress,
+                                       RestoreCounts& restored);
 
 }  // namespace quorate::cli

@@ -24,25 +24,26 @@ const state::Registry& all_machines() {
   return kRegistry;
 }
 
-uint64_t revision_of(const Rebuilt& rebuilt) {
+uint64_t revision_of(const RebuiltState& rebuilt) {
   return rebuilt.service<kv::State>(state::ServiceId::kKv).revision().value();
 }
 
 // A restore to a given revision may have to stop inside a log entry, which can contain several
 // commands. UntilRevision stops applying them as soon as the group has reached that revision.
-class UntilRevision final : public state::Pace {
+class UntilRevision final : public state::ApplyBudget {
  public:
-  UntilRevision(const Rebuilt& rebuilt, uint64_t revision)
+  UntilRevision(const RebuiltState& rebuilt, uint64_t revision)
       : rebuilt_(rebuilt), revision_(revision) {}
   bool may_go_on() override { return revision_of(rebuilt_) < revision_; }
 
  private:
-  const Rebuilt& rebuilt_;
+  const RebuiltState& rebuilt_;
   const uint64_t revision_;
 };
 
 // Applies the next entry exactly as a replica does (node/storage/group_state.h).
-Status apply_entry(const LogEntry& entry, Rebuilt& rebuilt, state::Pace* pace = nullptr) {
+Status apply_entry(const LogEntry& entry, RebuiltState& rebuilt,
+                   state::ApplyBudget* pace = nullptr) {
   rebuilt.stamp = std::max(rebuilt.stamp, entry.at);
   const state::ApplyContext context{rebuilt.stamp, ++rebuilt.applied};
   const auto kind = static_cast<raft::EntryKind>(entry.kind);
@@ -62,10 +63,10 @@ Status begins_later(uint64_t at_ms) {
 
 }  // namespace
 
-Rebuilt::Rebuilt(uint32_t group)
+RebuiltState::RebuiltState(uint32_t group)
     : machine(std::make_unique<state::GroupMachine>(all_machines(), GroupId(group))) {}
 
-std::string Rebuilt::apply(state::ServiceId service, std::string_view command, Stamp at) {
+std::string RebuiltState::apply(state::ServiceId service, std::string_view command, Stamp at) {
   state::BatchWriter batch;
   batch.add({.service = service, .body = command, .level = machine->level()});
   stamp = std::max(stamp, at);
@@ -75,7 +76,7 @@ std::string Rebuilt::apply(state::ServiceId service, std::string_view command, S
   return std::move(answer_);
 }
 
-void Rebuilt::on_answer(size_t, const Status& status, std::string_view answer) {
+void RebuiltState::on_answer(size_t, const Status& status, std::string_view answer) {
   answer_ = answer;
   if (!status.ok()) {
     answer_.clear();
@@ -85,8 +86,8 @@ void Rebuilt::on_answer(size_t, const Status& status, std::string_view answer) {
 
 // ---- choosing the blocks ------------------------------------------------------------------------
 
-Result<Plan> Plan::make(const std::string& path, const RestorePoint& point,
-                        const std::string& keyspace, Progress& progress) {
+Result<RestorePlan> RestorePlan::make(const std::string& path, const RestorePoint& point,
+                                      const std::string& keyspace, ProgressReporter& progress) {
   std::error_code ignored;
   const bool is_archive = std::filesystem::is_directory(path, ignored);
   const Result<Archive> archive =
@@ -97,7 +98,7 @@ Result<Plan> Plan::make(const std::string& path, const RestorePoint& point,
     return Status(Code::kNotFound, "no base backup found in " + path);
   }
   if (point.is_newest() && !is_archive) {
-    return of_base(path, Depth::kVerify, progress);
+    return of_base(path, ReadDepth::kVerify, progress);
   }
   if (point.revisions.empty()) {
     return make_for_time(*archive, point.at_ms, progress);
@@ -107,9 +108,9 @@ Result<Plan> Plan::make(const std::string& path, const RestorePoint& point,
   // past a wanted revision.
   Status status;
   for (auto base = archive->bases.rbegin(); base != archive->bases.rend(); ++base) {
-    Result<Plan> plan = of_base(base->second, Depth::kVerify, progress);
+    Result<RestorePlan> plan = of_base(base->second, ReadDepth::kVerify, progress);
     RETURN_IF_ERROR(plan);
-    const Status extended = plan->extend(*archive, base->first, {}, Depth::kVerify, progress);
+    const Status extended = plan->extend(*archive, base->first, {}, ReadDepth::kVerify, progress);
     status = plan->stop_at_revisions(point, keyspace, progress);
     if (status.ok()) {
       return plan;
@@ -126,8 +127,9 @@ Result<Plan> Plan::make(const std::string& path, const RestorePoint& point,
 
 // Starts from the newest base backup that is not later than `at_ms`. If that backup is damaged, an
 // older one is used, with more log to replay.
-Result<Plan> Plan::make_for_time(const Archive& archive, std::optional<uint64_t> at_ms,
-                                 Progress& progress) {
+Result<RestorePlan> RestorePlan::make_for_time(const Archive& archive,
+                                               std::optional<uint64_t> at_ms,
+                                               ProgressReporter& progress) {
   Status failure;
   uint64_t begin_ms = 0;
   for (auto base = archive.bases.rbegin(); base != archive.bases.rend(); ++base) {
@@ -138,14 +140,14 @@ Result<Plan> Plan::make_for_time(const Archive& archive, std::optional<uint64_t>
     if (file.ok() && at_ms.value_or(UINT64_MAX) < begin_ms) {
       continue;
     }
-    Result<Plan> plan = of_base(base->second, Depth::kVerify, progress);
+    Result<RestorePlan> plan = of_base(base->second, ReadDepth::kVerify, progress);
     if (!plan.ok()) {
       if (failure.ok()) {
         failure = plan.status();
       }
       continue;
     }
-    const Status status = plan->extend(archive, base->first, at_ms, Depth::kVerify, progress);
+    const Status status = plan->extend(archive, base->first, at_ms, ReadDepth::kVerify, progress);
     if (!status.ok()) {
       if (!failure.ok()) {
         return failure;
@@ -163,10 +165,11 @@ Result<Plan> Plan::make_for_time(const Archive& archive, std::optional<uint64_t>
   return begins_later(begin_ms);
 }
 
-Result<Plan> Plan::of_base(const std::string& path, Depth depth, Progress& progress) {
+Result<RestorePlan> RestorePlan::of_base(const std::string& path, ReadDepth depth,
+                                         ProgressReporter& progress) {
   Result<BlockReader> file = BlockReader::open(path);
   RETURN_IF_ERROR(file);
-  Plan plan;
+  RestorePlan plan;
   const FileHeader& header = plan.header_ = file->header();
   if (header.snapshots.size() < 2 || header.snapshots.size() != header.position.indexes.size()) {
     return Status(Code::kCorrupted, path + " is part of an archive; use the archive's directory");
@@ -204,7 +207,7 @@ Result<Plan> Plan::of_base(const std::string& path, Depth depth, Progress& progr
 // Adds a block to the plan. Returns false if there is a gap between the earlier blocks and this
 // one. Overlapping log blocks are allowed, because after a crash the archiver writes its unsynced
 // entries again.
-bool Plan::add_block(const Block& block, Place place) {
+bool RestorePlan::add_block(const Block& block, BlockLocation place) {
   if (block.group >= groups()) {
     return false;
   }
@@ -227,8 +230,8 @@ bool Plan::add_block(const Block& block, Place place) {
 // Adds the log files after the base backup `base` to the plan, up to the time `until_ms`. A damaged
 // log file is an error only if entries are missing as a result. If the archiver was killed, its
 // last file may end in a torn write, but the next file repeats the lost entries.
-Status Plan::extend(const Archive& archive, uint64_t base, std::optional<uint64_t> until_ms,
-                    Depth depth, Progress& progress) {
+Status RestorePlan::extend(const Archive& archive, uint64_t base, std::optional<uint64_t> until_ms,
+                           ReadDepth depth, ProgressReporter& progress) {
   progress.begin("verifying the archive");
   const uint64_t wanted_ms = until_ms.value_or(UINT64_MAX);
   Status cause;
@@ -245,7 +248,7 @@ Status Plan::extend(const Archive& archive, uint64_t base, std::optional<uint64_
       break;
     }
   }
-  const std::optional<Archived>& archived = archive.archived;
+  const std::optional<ArchiveStatus>& archived = archive.archived;
   bool has_end = archived.has_value() && archived->timeline == header_.timeline &&
                  archived->reached.indexes.size() == groups() &&
                  archived->reached.at_ms <= end_.at_ms;
@@ -271,8 +274,8 @@ Status Plan::extend(const Archive& archive, uint64_t base, std::optional<uint64_
 
 // Adds the blocks of a log file to the plan, until the plan reaches the time `until_ms`. Returns
 // kNotFound if there is a gap in the log entries.
-Status Plan::add_log_file(const std::string& path, std::optional<uint64_t> until_ms, Depth depth,
-                          Progress& progress) {
+Status RestorePlan::add_log_file(const std::string& path, std::optional<uint64_t> until_ms,
+                                 ReadDepth depth, ProgressReporter& progress) {
   Result<BlockReader> file = BlockReader::open(path);
   RETURN_IF_ERROR(file);
   const Status gap(Code::kNotFound, "log entries are missing before " + path);
@@ -281,7 +284,7 @@ Status Plan::add_log_file(const std::string& path, std::optional<uint64_t> until
   }
   files_.push_back(path);
   while (end_.at_ms < until_ms.value_or(UINT64_MAX)) {
-    const Place place{static_cast<uint32_t>(files_.size() - 1), file->offset()};
+    const BlockLocation place{static_cast<uint32_t>(files_.size() - 1), file->offset()};
     const Result<std::optional<Block>> block = file->next(depth);
     if (!block.ok() || !block->has_value()) {
       return block.status();
@@ -311,17 +314,17 @@ Status Plan::add_log_file(const std::string& path, std::optional<uint64_t> until
 // Each Raft group numbers its changes with its own revision counter. Makes the restore stop at the
 // per-group revisions in `point`. Groups that are not listed there are restored up to the time at
 // which all listed groups have reached their revisions.
-Status Plan::stop_at_revisions(const RestorePoint& point, const std::string& keyspace,
-                               Progress& progress) {
+Status RestorePlan::stop_at_revisions(const RestorePoint& point, const std::string& keyspace,
+                                      ProgressReporter& progress) {
   uint64_t limit_ms = header_.position.at_ms;
   for (const auto& [named, revision] : point.revisions) {
     uint64_t group = named;
     if (group == 0 && kv::parent_name(keyspace) == kv::kDefaultKeyspace) {
       group = 1;
     } else if (group == 0) {  // the keyspace's first group owns the hash slot of its name
-      const Result<Rebuilt> meta = rebuild(0, progress);
+      const Result<RebuiltState> meta = rebuild(0, progress);
       RETURN_IF_ERROR(meta);
-      const meta::Map& map = meta->service<meta::State>(state::ServiceId::kMeta).map();
+      const meta::ClusterMap& map = meta->service<meta::State>(state::ServiceId::kMeta).map();
       group = map.group_of_slot(slot_of(kv::parent_name(keyspace))).value();
     }
     if (group >= groups()) {
@@ -337,10 +340,11 @@ Status Plan::stop_at_revisions(const RestorePoint& point, const std::string& key
 
 // Returns the time of the log entry at which the group reaches the revision `wanted`, or zero if
 // the group's snapshot is already at that revision.
-Result<uint64_t> Plan::find_revision(uint32_t group, uint64_t wanted, Progress& progress) {
+Result<uint64_t> RestorePlan::find_revision(uint32_t group, uint64_t wanted,
+                                            ProgressReporter& progress) {
   const std::string name =
       "revision " + std::to_string(wanted) + " of group " + std::to_string(group);
-  Result<Rebuilt> rebuilt = load_snapshot(group, progress);
+  Result<RebuiltState> rebuilt = load_snapshot(group, progress);
   RETURN_IF_ERROR(rebuilt);
   if (revision_of(*rebuilt) > wanted) {
     return Status(Code::kAlreadyExists, "the backup begins after " + name);
@@ -370,8 +374,8 @@ Result<uint64_t> Plan::find_revision(uint32_t group, uint64_t wanted, Progress& 
 
 // ---- replaying the blocks -----------------------------------------------------------------------
 
-Result<Rebuilt> Plan::rebuild(uint32_t group, Progress& progress) const {
-  Result<Rebuilt> rebuilt = load_snapshot(group, progress);
+Result<RebuiltState> RestorePlan::rebuild(uint32_t group, ProgressReporter& progress) const {
+  Result<RebuiltState> rebuilt = load_snapshot(group, progress);
   RETURN_IF_ERROR(rebuilt);
   const auto revision = revisions_.find(group);
   const auto on_entry = [&](const LogEntry& entry) -> Result<bool> {
@@ -393,8 +397,8 @@ Result<Rebuilt> Plan::rebuild(uint32_t group, Progress& progress) const {
   return rebuilt;
 }
 
-Status Plan::read_blocks(const std::vector<Place>& places, Progress& progress,
-                         const OnBlock& on_block) const {
+Status RestorePlan::read_blocks(const std::vector<BlockLocation>& places,
+                                ProgressReporter& progress, const OnBlock& on_block) const {
   std::optional<BlockReader> file;
   for (size_t at = 0; at < places.size(); ++at) {
     if (at == 0 || places[at].file != places[at - 1].file) {
@@ -403,7 +407,7 @@ Status Plan::read_blocks(const std::vector<Place>& places, Progress& progress,
       file.emplace(std::move(*opened));
     }
     RETURN_IF_ERROR(file->seek(places[at].offset));
-    const Result<std::optional<Block>> block = file->next(Depth::kDecompress);
+    const Result<std::optional<Block>> block = file->next(ReadDepth::kDecompress);
     if (!block.ok() || !block->has_value()) {
       return file->damaged();
     }
@@ -415,8 +419,8 @@ Status Plan::read_blocks(const std::vector<Place>& places, Progress& progress,
   return Status::success();
 }
 
-Result<Rebuilt> Plan::load_snapshot(uint32_t group, Progress& progress) const {
-  Rebuilt rebuilt(group);
+Result<RebuiltState> RestorePlan::load_snapshot(uint32_t group, ProgressReporter& progress) const {
+  RebuiltState rebuilt(group);
   rebuilt.applied = Index(header_.snapshots[group].index);
   if (rebuilt.applied.none()) {
     return rebuilt;
@@ -437,8 +441,8 @@ Result<Rebuilt> Plan::load_snapshot(uint32_t group, Progress& progress) const {
 }
 
 // Passes each entry after `rebuilt.applied` to `on_entry`, which must apply it or end the replay.
-Status Plan::replay(uint32_t group, const Rebuilt& rebuilt, Progress& progress,
-                    const OnEntry& on_entry) const {
+Status RestorePlan::replay(uint32_t group, const RebuiltState& rebuilt, ProgressReporter& progress,
+                           const OnEntry& on_entry) const {
   progress.begin("replaying the log of group " + std::to_string(group));
   return read_blocks(groups_[group].log, progress, [&](const Block& block) -> Result<bool> {
     const Result<std::vector<LogEntry>> entries = decode_entries(block.body);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Plan: selects the blocks of a backup or an archive that are needed to restore one point in time,
-// and replays them to rebuild the state of each group. Making a plan verifies all these blocks, so
-// that damage is found before anything is written to a cluster.
+// RestorePlan: selects the blocks of a backup or an archive that are needed to restore one point in
+// time, and replays them to rebuild the state of each group. Making a plan verifies all these
+// blocks, so that damage is found before anything is written to a cluster.
 #pragma once
 
 #include <cstdint>
@@ -21,10 +21,10 @@
 namespace quorate::cli {
 
 // The state of one Raft group, rebuilt from a backup in this process, without a cluster.
-class Rebuilt final : private state::AnswerSink {
+class RebuiltState final : private state::AnswerSink {
  public:
   // Creates an empty group.
-  explicit Rebuilt(uint32_t group);
+  explicit RebuiltState(uint32_t group);
 
   // Applies a command as if it were the group's next log entry, with a timestamp of at least `at`.
   // Returns the encoded answer.
@@ -45,25 +45,27 @@ class Rebuilt final : private state::AnswerSink {
   std::string answer_;
 };
 
-class Plan {
+class RestorePlan {
  public:
-  using Depth = BlockReader::Depth;
+  using ReadDepth = BlockReader::ReadDepth;
 
   // Plans a restore to `point`. `path` is a backup file or an archive directory. If `point` is a
   // bare revision such as "120", it is taken as a revision of `keyspace`.
-  [[nodiscard]] static Result<Plan> make(const std::string& path, const RestorePoint& point,
-                                         const std::string& keyspace, Progress& progress);
+  [[nodiscard]] static Result<RestorePlan> make(const std::string& path, const RestorePoint& point,
+                                                const std::string& keyspace,
+                                                ProgressReporter& progress);
   // Plans the restore of a single backup file, to the time when that backup was taken.
-  [[nodiscard]] static Result<Plan> of_base(const std::string& path, Depth depth,
-                                            Progress& progress);
+  [[nodiscard]] static Result<RestorePlan> of_base(const std::string& path, ReadDepth depth,
+                                                   ProgressReporter& progress);
   // An archive consists of base backups and the log files that follow them. Extends the plan with
   // the log files after base backup number `base`, up to the time `until_ms`, or by default to the
   // end of the archive. Returns an error if the logs end too early. The plan remains usable after
   // that error, and as_of_ms() gives the earlier time that it restores.
   [[nodiscard]] Status extend(const Archive& archive, uint64_t base,
-                              std::optional<uint64_t> until_ms, Depth depth, Progress& progress);
+                              std::optional<uint64_t> until_ms, ReadDepth depth,
+                              ProgressReporter& progress);
 
-  [[nodiscard]] Result<Rebuilt> rebuild(uint32_t group, Progress& progress) const;
+  [[nodiscard]] Result<RebuiltState> rebuild(uint32_t group, ProgressReporter& progress) const;
 
   [[nodiscard]] const FileHeader& header() const { return header_; }
   // The number of groups, including the meta group.
@@ -76,13 +78,13 @@ class Plan {
   }
 
  private:
-  struct Place {
+  struct BlockLocation {
     uint32_t file = 0;  // a position in files_
     uint64_t offset = 0;
   };
   struct Group {
-    std::vector<Place> snapshot;
-    std::vector<Place> log;
+    std::vector<BlockLocation> snapshot;
+    std::vector<BlockLocation> log;
     uint64_t snapshot_bytes = 0;
     uint64_t last_index = 0;  // the log has no gap up to here
   };
@@ -94,20 +96,22 @@ class Plan {
   // Returns false to end the replay.
   using OnEntry = std::function<Result<bool>(const LogEntry& entry)>;
 
-  [[nodiscard]] static Result<Plan> make_for_time(const Archive& archive,
-                                                  std::optional<uint64_t> at_ms,
-                                                  Progress& progress);
-  [[nodiscard]] bool add_block(const Block& block, Place place);
+  [[nodiscard]] static Result<RestorePlan> make_for_time(const Archive& archive,
+                                                         std::optional<uint64_t> at_ms,
+                                                         ProgressReporter& progress);
+  [[nodiscard]] bool add_block(const Block& block, BlockLocation place);
   [[nodiscard]] Status add_log_file(const std::string& path, std::optional<uint64_t> until_ms,
-                                    Depth depth, Progress& progress);
+                                    ReadDepth depth, ProgressReporter& progress);
   [[nodiscard]] Status stop_at_revisions(const RestorePoint& point, const std::string& keyspace,
-                                         Progress& progress);
-  [[nodiscard]] Result<uint64_t> find_revision(uint32_t group, uint64_t wanted, Progress& progress);
-  [[nodiscard]] Status read_blocks(const std::vector<Place>& places, Progress& progress,
-                                   const OnBlock& on_block) const;
-  [[nodiscard]] Result<Rebuilt> load_snapshot(uint32_t group, Progress& progress) const;
-  [[nodiscard]] Status replay(uint32_t group, const Rebuilt& rebuilt, Progress& progress,
-                              const OnEntry& on_entry) const;
+                                         ProgressReporter& progress);
+  [[nodiscard]] Result<uint64_t> find_revision(uint32_t group, uint64_t wanted,
+                                               ProgressReporter& progress);
+  [[nodiscard]] Status read_blocks(const std::vector<BlockLocation>& places,
+                                   ProgressReporter& progress, const OnBlock& on_block) const;
+  [[nodiscard]] Result<RebuiltState> load_snapshot(uint32_t group,
+                                                   ProgressReporter& progress) const;
+  [[nodiscard]] Status replay(uint32_t group, const RebuiltState& rebuilt,
+                              ProgressReporter& progress, const OnEntry& on_entry) const;
 
   FileHeader header_;  // the header of the base backup
   std::vector<std::string> files_;

@@ -15,19 +15,19 @@ constexpr std::string_view kEraseLine = "\r\033[K";
 
 }  // namespace
 
-Progress::Progress(Io* io)
+ProgressReporter::ProgressReporter(Io* io)
     : io_(io),
       is_terminal_(::isatty(STDERR_FILENO) != 0),
       next_at_(std::chrono::steady_clock::now() +
                (is_terminal_ ? kTerminalInterval : kLogInterval)) {}
 
-void Progress::begin(std::string step, uint64_t total) {
+void ProgressReporter::begin(std::string step, uint64_t total) {
   step_ = std::move(step);
   done_ = 0;
   total_ = total;
 }
 
-void Progress::add(uint64_t bytes) {
+void ProgressReporter::add(uint64_t bytes) {
   done_ += bytes;
   if (on_progress) {
     on_progress();
@@ -48,7 +48,7 @@ void Progress::add(uint64_t bytes) {
   is_shown_ = is_terminal_;
 }
 
-void Progress::clear() {
+void ProgressReporter::clear() {
   if (std::exchange(is_shown_, false)) {
     io_->error(kEraseLine);
   }

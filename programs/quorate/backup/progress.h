@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Progress: tells the user how far a long backup or restore has got, on standard error. A terminal
-// gets one line that is rewritten, and a log file gets a new line every few seconds.
+// ProgressReporter: tells the user how far a long backup or restore has got, on standard error. A
+// terminal gets one line that is rewritten, and a log file gets a new line every few seconds.
 #pragma once
 
 #include <chrono>
@@ -12,13 +12,13 @@
 
 namespace quorate::cli {
 
-class Progress {
+class ProgressReporter {
  public:
   // Without `io`, nothing is printed.
-  explicit Progress(Io* io = nullptr);
-  ~Progress() { clear(); }
-  Progress(const Progress&) = delete;
-  Progress& operator=(const Progress&) = delete;
+  explicit ProgressReporter(Io* io = nullptr);
+  ~ProgressReporter() { clear(); }
+  ProgressReporter(const ProgressReporter&) = delete;
+  ProgressReporter& operator=(const ProgressReporter&) = delete;
 
   // Begins a step that handles `total` bytes; zero if that is unknown.
   void begin(std::string step, uint64_t total = 0);

@@ -21,16 +21,17 @@
 namespace quorate::cli {
 namespace {
 
-// Installer: sends the image (the serialized state) of each group to the cluster. The cluster
+// Sends the image (the serialized state) of each group to the cluster. The cluster
 // stages the images, and activates them only in commit().
-class Installer {
+class SnapshotUploader {
  public:
-  Installer(Session& session, Progress& progress) : session_(session), progress_(progress) {
+  SnapshotUploader(Session& session, ProgressReporter& progress)
+      : session_(session), progress_(progress) {
     progress_.on_progress = [this] { keep_alive(); };
   }
   // Tells the groups to discard any state that was uploaded but not committed. If that request
   // fails, they discard the state after a timeout.
-  ~Installer() {
+  ~SnapshotUploader() {
     progress_.on_progress = nullptr;
     for (const auto& [group, sent] : groups_) {
       if (!send(target_of_step("cancel", group)).ok() && !is_reachable_) {
@@ -38,12 +39,12 @@ class Installer {
       }
     }
   }
-  Installer(const Installer&) = delete;
-  Installer& operator=(const Installer&) = delete;
+  SnapshotUploader(const SnapshotUploader&) = delete;
+  SnapshotUploader& operator=(const SnapshotUploader&) = delete;
 
   // Fails with kAlreadyExists if the group is not empty.
   Status begin(uint32_t group, bool only_users) {
-    Target target = target_of_step("begin", group);
+    UrlBuilder target = target_of_step("begin", group);
     RETURN_IF_ERROR(send(only_users ? target.add("only_users", "true") : target));
     groups_[group] = {};
     return Status::success();
@@ -89,28 +90,28 @@ class Installer {
   }
 
  private:
-  struct Sent {
+  struct UploadedImage {
     uint64_t bytes = 0;
     uint8_t level = 0;
   };
 
-  [[nodiscard]] Target target_of_step(const std::string& step, uint32_t group) const {
-    Target target("/cluster/restore/" + step);
+  [[nodiscard]] UrlBuilder target_of_step(const std::string& step, uint32_t group) const {
+    UrlBuilder target("/cluster/restore/" + step);
     return target.add("restore", std::to_string(id_)).add("group", std::to_string(group));
   }
-  Status send(const Target& target, std::string body = {}) {
+  Status send(const UrlBuilder& target, std::string body = {}) {
     const Status status = session_
                               .call({.method = "POST",
                                      .target = target.text(),
                                      .body = std::move(body),
                                      .headers = {{"Content-Type", "application/octet-stream"}}})
                               .status();
-    is_reachable_ = row_of(status.code()).retry == Retry::kNo;
+    is_reachable_ = row_of(status.code()).retry == RetrySafety::kNo;
     return status;
   }
   Status load_piece(uint32_t group, std::string piece, bool is_last) {
-    Sent& sent = groups_.at(group);
-    Target target = target_of_step("load", group);
+    UploadedImage& sent = groups_.at(group);
+    UrlBuilder target = target_of_step("load", group);
     target.add("offset", std::to_string(sent.bytes)).add("level", std::to_string(sent.level));
     const bool is_first = sent.bytes == 0;
     sent.bytes += piece.size();
@@ -134,9 +135,10 @@ class Installer {
   }
 
   Session& session_;
-  Progress& progress_;
+  ProgressReporter& progress_;
   const uint64_t id_ = random_id();
-  std::map<uint32_t, Sent> groups_;  // the groups whose restore has begun but is not committed
+  std::map<uint32_t, UploadedImage>
+      groups_;  // the groups whose restore has begun but is not committed
   std::chrono::steady_clock::time_point kept_alive_at_ = std::chrono::steady_clock::now();
   bool is_reachable_ = true;
 };
@@ -144,7 +146,7 @@ class Installer {
 // Cancels the stream jobs in a group from the backup, and returns their number. Restored jobs must
 // not start automatically, because their output topics and files have changed since the backup, or
 // belong to another cluster.
-uint64_t cancel_jobs(Rebuilt& group) {
+uint64_t cancel_jobs(RebuiltState& group) {
   namespace stream = service::stream;
   const stream::Answer answer =
       group.service<stream::State>(state::ServiceId::kStream).query(stream::List(), group.stamp);
@@ -162,7 +164,7 @@ uint64_t cancel_jobs(Rebuilt& group) {
 // group that it will replace. Even an empty cluster may have had writes, and may have watchers,
 // subscribers and blocked clients. These clients must never see the revision decrease. The jump
 // also tells them that they have missed changes.
-Status raise_revision(Session& session, uint32_t number, Rebuilt& group) {
+Status raise_revision(Session& session, uint32_t number, RebuiltState& group) {
   // Skip many revisions, so that the live group cannot catch up during the restore. Even while it
   // stays empty, every PUBLISH raises its revision.
   constexpr uint64_t kRevisionsSkipped = 100'000'000;
@@ -172,7 +174,7 @@ Status raise_revision(Session& session, uint32_t number, Rebuilt& group) {
   // Until its first command, a group shares one empty state machine with all other groups. Apply a
   // no-op, so that the group has its own machine before it is modified.
   std::string nothing;
-  kv::encode(kv::Command(kv::Sweep{.limit = 0}), nothing);
+  kv::encode(kv::Command(kv::SweepDeleted{.limit = 0}), nothing);
   (void)group.apply(state::ServiceId::kKv, nothing, group.stamp);
   const_cast<kv::State&>(group.service<kv::State>(state::ServiceId::kKv))
       .raise_revision(Revision(get_number(object_of(answer), "revision") + kRevisionsSkipped));
@@ -182,7 +184,7 @@ Status raise_revision(Session& session, uint32_t number, Rebuilt& group) {
 // Removes all users and tokens from the backup's metadata. This is used when restoring into the
 // cluster that the backup came from. Any user or token missing there has been revoked since the
 // backup, and must not come back.
-void remove_principals(Rebuilt& group) {
+void remove_principals(RebuiltState& group) {
   const auto& catalogue = group.service<meta::State>(state::ServiceId::kMeta);
   for (const auto kind : {meta::PrincipalKind::kUser, meta::PrincipalKind::kToken}) {
     for (meta::PrincipalList page{{}, true}; page.more;) {
@@ -201,7 +203,7 @@ void remove_principals(Rebuilt& group) {
 // Counts the restored keys of an uploaded group. The cluster will immediately delete keys and
 // fields whose TTL has passed. To get the same count, this first applies those expiry commands to
 // the local copy.
-void count_keys(Rebuilt& group, Progress& progress, Restored& restored) {
+void count_keys(RebuiltState& group, ProgressReporter& progress, RestoreCounts& restored) {
   const auto& keys = group.service<kv::State>(state::ServiceId::kKv);
   // due_command() rotates between kinds of background work, based on the microseconds of `now`. At
   // a whole millisecond it prefers expiry to cleanup. This loop needs that: it stops when a
@@ -215,27 +217,27 @@ void count_keys(Rebuilt& group, Progress& progress, Restored& restored) {
     (void)group.apply(state::ServiceId::kKv, bytes, now);
     const kv::Command command = *kv::decode_command(bytes);
     if (std::holds_alternative<kv::ExpireDue>(command) ||
-        std::holds_alternative<kv::Run>(command)) {
+        std::holds_alternative<kv::RedisBatch>(command)) {
       restored.expired += count - keys.usage().keys;
     }
     if (std::exchange(previous, bytes) == bytes && keys.digest() == digest) {
       break;
     }
-    progress.add(0);  // triggers Installer::keep_alive()
+    progress.add(0);  // triggers SnapshotUploader::keep_alive()
   }
   restored.keys += keys.usage().keys;
 }
 
 // Installs the complete state (image) of each group. Fails with kAlreadyExists if the cluster is
 // not empty.
-Status install_all(Session& session, const Plan& plan, const CopyOptions& options,
-                   Progress& progress, Restored& restored) {
-  Installer installer(session, progress);
+Status install_all(Session& session, const RestorePlan& plan, const CopyOptions& options,
+                   ProgressReporter& progress, RestoreCounts& restored) {
+  SnapshotUploader installer(session, progress);
   for (uint32_t group = 0; group < plan.groups(); ++group) {
     RETURN_IF_ERROR(installer.begin(group, false));
   }
   for (uint32_t group = 0; group < plan.groups(); ++group) {
-    Result<Rebuilt> rebuilt = plan.rebuild(group, progress);
+    Result<RebuiltState> rebuilt = plan.rebuild(group, progress);
     RETURN_IF_ERROR(rebuilt);
     if (group != 0) {
       list_queues(*rebuilt, restored.queues);
@@ -253,8 +255,8 @@ Status install_all(Session& session, const Plan& plan, const CopyOptions& option
 }
 
 // Fails with kAlreadyExists if one of the data groups is not empty.
-Status check_groups_empty(Session& session, uint32_t groups, Progress& progress) {
-  Installer installer(session, progress);
+Status check_groups_empty(Session& session, uint32_t groups, ProgressReporter& progress) {
+  SnapshotUploader installer(session, progress);
   for (uint32_t group = 1; group < groups; ++group) {
     RETURN_IF_ERROR(installer.begin(group, false));
   }
@@ -265,12 +267,12 @@ Status check_groups_empty(Session& session, uint32_t groups, Progress& progress)
 // the target cluster issue larger fencing tokens than the original cluster did. Also restores the
 // user accounts, but only if the whole backup is restored and the target is not the original
 // cluster.
-Status prepare_copy(Session& session, const Plan& plan, const CopyOptions& options,
-                    Progress& progress) {
-  Installer installer(session, progress);
+Status prepare_copy(Session& session, const RestorePlan& plan, const CopyOptions& options,
+                    ProgressReporter& progress) {
+  SnapshotUploader installer(session, progress);
   const bool has_users = !options.is_same_cluster && !options.keyspace.has_value();
   for (uint32_t group = has_users ? 0 : 1; group <= options.target_groups; ++group) {
-    Result<Rebuilt> rebuilt = group == 0 ? plan.rebuild(group, progress) : Rebuilt(group);
+    Result<RebuiltState> rebuilt = group == 0 ? plan.rebuild(group, progress) : RebuiltState(group);
     RETURN_IF_ERROR(rebuilt);
     RETURN_IF_ERROR(installer.begin(group, true));
     RETURN_IF_ERROR(installer.load(group, *rebuilt->machine));
@@ -316,8 +318,8 @@ std::string why_copied(const FileHeader& backup, const CopyOptions& options) {
   return "--no-queues was given";
 }
 
-Status restore_all(Session& session, const Plan& plan, const CopyOptions& options,
-                   Progress& progress, Restored& restored) {
+Status restore_all(Session& session, const RestorePlan& plan, const CopyOptions& options,
+                   ProgressReporter& progress, RestoreCounts& restored) {
   const uint32_t groups = options.target_groups + 1;
   std::string why = why_copied(plan.header(), options);
   Status status;
@@ -345,8 +347,8 @@ Status restore_all(Session& session, const Plan& plan, const CopyOptions& option
   return copy_into_cluster(session, plan, options, progress, restored);
 }
 
-Status restore_plan(Session& session, const Plan& plan, CopyOptions options, Progress& progress,
-                    Restored& restored) {
+Status restore_plan(Session& session, const RestorePlan& plan, CopyOptions options,
+                    ProgressReporter& progress, RestoreCounts& restored) {
   constexpr uint64_t kClocksDifferMillis = 1'000;
   const Result<FileHeader> cluster = ask_position(session);
   RETURN_IF_ERROR(cluster);
@@ -382,7 +384,7 @@ Status restore_plan(Session& session, const Plan& plan, CopyOptions options, Pro
 
 // A restore reads its input twice, so a pipe is first copied into a temporary file. That file has
 // no name, and disappears with the process. Returns a path by which it can be opened.
-Result<std::string> spool(const std::string& path, File& copy, Progress& progress) {
+Result<std::string> spool(const std::string& path, File& copy, ProgressReporter& progress) {
   struct stat about {};
   if (path != "-" && (::stat(path.c_str(), &about) != 0 || !S_ISFIFO(about.st_mode))) {
     return path;
@@ -410,7 +412,7 @@ Result<std::string> spool(const std::string& path, File& copy, Progress& progres
   return "/dev/fd/" + std::to_string(created);
 }
 
-std::string summary_of(const Plan& plan, const Restored& restored) {
+std::string summary_of(const RestorePlan& plan, const RestoreCounts& restored) {
   std::string text = "ok, " + std::to_string(restored.keys) + " stored";
   const auto add = [&text](uint64_t count, const char* what) {
     if (count != 0) {
@@ -430,7 +432,7 @@ std::string summary_of(const Plan& plan, const Restored& restored) {
 
 }  // namespace
 
-Exit restore(Session& session) {
+ExitCode restore(Session& session) {
   const Arguments& arguments = session.arguments();
   CopyOptions options{.keyspace = arguments.value("--keyspace"),
                       .prefix = arguments.value("--prefix"),
@@ -446,12 +448,12 @@ Exit restore(Session& session) {
   if (!point.ok()) {
     return session.usage_error(point.status().message());
   }
-  Progress progress(&session.io());
+  ProgressReporter progress(&session.io());
   File spooled;
   const Result<std::string> path = spool(arguments.words[0], spooled, progress);
-  const Result<Plan> plan =
-      path.ok() ? Plan::make(*path, *point, keyspace, progress) : Result<Plan>(path.status());
-  Restored restored;
+  const Result<RestorePlan> plan = path.ok() ? RestorePlan::make(*path, *point, keyspace, progress)
+                                             : Result<RestorePlan>(path.status());
+  RestoreCounts restored;
   Status status =
       plan.ok() ? restore_plan(session, *plan, options, progress, restored) : plan.status();
   progress.clear();
@@ -469,7 +471,7 @@ Exit restore(Session& session) {
       {"stored", restored.keys},          {"kept", restored.kept}, {"expired", restored.expired},
       {"queues", restored.queues.size()}, {"jobs", restored.jobs}, {"as_of_ms", plan->as_of_ms()}};
   session.print(session.json() ? boost::json::serialize(said) + "\n" : summary_of(*plan, restored));
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 }  // namespace quorate::cli

@@ -9,6 +9,6 @@
 
 namespace quorate::cli {
 
-[[nodiscard]] Exit restore(Session& session);
+[[nodiscard]] ExitCode restore(Session& session);
 
 }  // namespace quorate::cli

@@ -33,8 +33,8 @@ Test make_suite(const Adapter& adapter, std::string name, const SuiteRequest& re
   return suite;
 }
 
-Found undivided(Test suite, const SuiteRequest& request, const std::string& why) {
-  Found found;
+DiscoveredTests undivided(Test suite, const SuiteRequest& request, const std::string& why) {
+  DiscoveredTests found;
   if (request.parts > 1) {
     found.warnings.push_back(suite.name + " runs as one command, because " + why);
   }
@@ -43,7 +43,7 @@ Found undivided(Test suite, const SuiteRequest& request, const std::string& why)
 }
 
 std::optional<std::string> output_of(const Command& command) {
-  Result<Captured> captured = capture(command);
+  Result<CapturedOutput> captured = capture(command);
   if (captured.ok() && code_of(captured->ending) == 0) {
     return std::move(captured->output);
   }

@@ -2,9 +2,9 @@
 // Adapter: everything that the runner knows about one test tool or report format.
 //
 // An adapter builds the commands that run a project's tests, such as `go test ./pkg`. Such a
-// command runs many tests and is called a "suite". The adapter's Reader parses its output into one
-// report per test. If the command fails, the suite fails, whatever the Reader has found.
-// docs/internals/how-to-add-a-test-tool.md shows how to write an adapter.
+// command runs many tests and is called a "suite". The adapter's ReportReader parses its output
+// into one report per test. If the command fails, the suite fails, whatever the ReportReader has
+// found. docs/internals/how-to-add-a-test-tool.md shows how to write an adapter.
 #pragma once
 
 #include <cstdint>
@@ -34,7 +34,7 @@ struct SuiteRequest {
   std::vector<std::string> groups = {};
 };
 
-class Reader {
+class ReportReader {
  public:
   struct Options {
     std::string suite;   // name of the suite
@@ -43,11 +43,11 @@ class Reader {
     Environment environment;
     // Receives each result. A test is named "GROUP::TEST", where the group is a package or a file,
     // for example. A name without "::" reports on a group as a whole.
-    std::function<void(std::string name, Report report)> on_result;
+    std::function<void(std::string name, AttemptReport report)> on_result;
   };
 
-  explicit Reader(Options options) : options_(std::move(options)) {}
-  virtual ~Reader() = default;
+  explicit ReportReader(Options options) : options_(std::move(options)) {}
+  virtual ~ReportReader() = default;
 
   // Parses a line of output. Returns true if the line is machine-readable and should not be shown.
   virtual bool take_line(std::string_view /*line*/, Instant /*now*/) { return false; }
@@ -65,8 +65,8 @@ struct Adapter {
   // Returns the commands ("suites") that run the project's tests. This pointer is null for pytest.
   // It is also null for adapters that only parse a report format, such as TAP, because the user
   // supplies their commands through `quorate test list`.
-  Result<Found> (*plan)(const SuiteRequest& request) = nullptr;
-  std::unique_ptr<Reader> (*make_reader)(Reader::Options options) = nullptr;
+  Result<DiscoveredTests> (*plan)(const SuiteRequest& request) = nullptr;
+  std::unique_ptr<ReportReader> (*make_reader)(ReportReader::Options options) = nullptr;
   bool reads_errors = false;  // the reader also receives the lines of stderr
   // File names that mark a project's root directory, such as "go.mod". If several parent
   // directories within the repository have one, the topmost is the root.
@@ -95,7 +95,7 @@ extern const Adapter kVitestAdapter;
 // ---- for adapters -------------------------------------------------------------------------------
 
 template <typename Derived>
-std::unique_ptr<Reader> reader_of(Reader::Options options) {
+std::unique_ptr<ReportReader> reader_of(ReportReader::Options options) {
   return std::make_unique<Derived>(std::move(options));
 }
 
@@ -106,7 +106,8 @@ std::unique_ptr<Reader> reader_of(Reader::Options options) {
 // Returns a plan that runs all tests with the single command `suite`. If the request asked to split
 // the tests over several commands (`parts`), the plan has a warning that the tests were not split
 // because of `why`.
-[[nodiscard]] Found undivided(Test suite, const SuiteRequest& request, const std::string& why);
+[[nodiscard]] DiscoveredTests undivided(Test suite, const SuiteRequest& request,
+                                        const std::string& why);
 
 // Runs a command and returns its stdout, or nullopt if it fails.
 [[nodiscard]] std::optional<std::string> output_of(const Command& command);

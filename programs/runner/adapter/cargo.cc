@@ -74,7 +74,7 @@ std::map<std::string, std::set<std::string>> find_targets(const std::string& mes
   return is_exact ? targets : decltype(targets)();
 }
 
-Result<Found> plan_cargo(const SuiteRequest& request) {
+Result<DiscoveredTests> plan_cargo(const SuiteRequest& request) {
   std::vector<std::string> words = request.words;
   std::erase_if(words, [](const auto& word) { return word == "-q" || word == "--quiet"; });
   const auto dashes = std::find(words.begin(), words.end(), "--");
@@ -101,7 +101,7 @@ Result<Found> plan_cargo(const SuiteRequest& request) {
   // examples compile, which the per-target commands below do not.
   Command build;
   build.words = joined(flags, {"--no-run", "--quiet"});
-  Found found;
+  DiscoveredTests found;
   for (const auto& [flag, groups] : find_targets(output_of(build).value_or(""), request.folder)) {
     if (request.groups.empty() ||
         std::find_first_of(groups.begin(), groups.end(), request.groups.begin(),
@@ -118,7 +118,7 @@ Result<Found> plan_cargo(const SuiteRequest& request) {
 
 // Sets the location and the message of a failure from a panic in its output: the line "thread
 // 'name' panicked at src/lib.rs:12:5:" and the line after it.
-void explain_panic(Report& report) {
+void explain_panic(AttemptReport& report) {
   constexpr std::string_view kMark = " panicked at ";
   const std::vector<std::string> lines = lines_of(report.output);
   for (size_t at = 0; at + 1 < lines.size(); ++at) {
@@ -132,9 +132,9 @@ void explain_panic(Report& report) {
   }
 }
 
-class CargoReader final : public Reader {
+class CargoReader final : public ReportReader {
  public:
-  using Reader::Reader;
+  using ReportReader::ReportReader;
 
   bool take_line(std::string_view raw, Instant now) override {
     if (raw.starts_with(R"({"reason":)")) {
@@ -169,9 +169,9 @@ class CargoReader final : public Reader {
     std::optional<Outcome> outcome;  // unset until the verdict has been read
     Duration duration;
     std::string message;
-    Output output;
+    TruncatedOutput output;
   };
-  struct Program {
+  struct TestBinary {
     std::string group;
     Instant began;
     std::map<std::string, Case> cases;
@@ -186,7 +186,7 @@ class CargoReader final : public Reader {
     bool shows_output = false;        // in the section with the captured output of the cases
     bool has_harness = false;
     bool has_failed = false;  // cargo has reported that this program failed
-    Output output;
+    TruncatedOutput output;
   };
 
   // If `line` announces the next test program, returns the prefix for the names of its tests: the
@@ -206,7 +206,7 @@ class CargoReader final : public Reader {
   }
 
   void take_line_of_program(const std::string& line, Instant now) {
-    Program& program = program_;
+    TestBinary& program = program_;
     const size_t dots = line.find(" ... ");
     const size_t test = line.find("test ");
     if (line.starts_with("error: test failed") || line.starts_with("error: doctest failed")) {
@@ -321,7 +321,7 @@ class CargoReader final : public Reader {
     derive_times();
     bool has_failure = false;
     for (auto& [name, each] : program_.cases) {
-      Report report;
+      AttemptReport report;
       // If the program finished and cargo reported no failure, trust cargo over our parser. The
       // parser can see false failures: a test's output may have obscured its "ok", or the test may
       // have run another test program that fails on purpose.
@@ -342,7 +342,7 @@ class CargoReader final : public Reader {
     // A target with `harness = false` prints no results per test, so it counts as one test.
     const bool is_test = !program_.group.empty() && !program_.has_harness;
     if (is_cut || is_test || (program_.has_failed && !has_failure)) {
-      Report report;
+      AttemptReport report;
       if (is_cut) {
         report.outcome = Outcome::kCrashed;
       } else if (program_.has_failed) {
@@ -359,7 +359,7 @@ class CargoReader final : public Reader {
 
   // The main source file of each test program, keyed by "/" plus the program's file name.
   std::map<std::string, std::string> sources_;
-  Program program_;
+  TestBinary program_;
 };
 
 }  // namespace

@@ -71,7 +71,7 @@ GoLine read_go_line(const std::vector<std::string>& words) {
   return line;
 }
 
-Result<Found> plan_go(const SuiteRequest& request) {
+Result<DiscoveredTests> plan_go(const SuiteRequest& request) {
   for (const std::string& word : request.words) {
     if ((word.starts_with("-json=") || word.starts_with("--json=")) && !word.ends_with("=true")) {
       return Status(Code::kInvalidArgument,
@@ -123,7 +123,7 @@ Result<Found> plan_go(const SuiteRequest& request) {
   if (packages.empty()) {
     return undivided(std::move(whole), request, "'go list' failed or found no packages");
   }
-  Found found;
+  DiscoveredTests found;
   // Packages without tests get a command too, because `go test` still compiles and vets them.
   std::vector<std::string> untested;
   for (const std::string& package : packages) {
@@ -143,7 +143,7 @@ Result<Found> plan_go(const SuiteRequest& request) {
 
 // Sets the location and the message of a result from its output. It recognizes the lines
 // "name_test.go:12: text", which t.Error and t.Skip write, and "panic: text".
-void explain_go(Report& report) {
+void explain_go(AttemptReport& report) {
   for (const std::string& each : lines_of(report.output)) {
     const std::string_view line = trimmed(each);
     const size_t file = line.find(".go:");
@@ -160,9 +160,9 @@ void explain_go(Report& report) {
   }
 }
 
-class GoReader final : public Reader {
+class GoReader final : public ReportReader {
  public:
-  using Reader::Reader;
+  using ReportReader::ReportReader;
 
   bool take_line(std::string_view line, Instant now) override {
     const boost::json::object event = object_from(line);
@@ -181,7 +181,7 @@ class GoReader final : public Reader {
     } else if (action == "output") {
       take_output(package, test, text_of(event, "Output"));
     } else if (action == "pass" || action == "fail" || action == "skip") {
-      Report report;
+      AttemptReport report;
       if (action == "pass") {
         report.outcome = Outcome::kPassed;
       } else if (action == "skip") {
@@ -209,13 +209,13 @@ class GoReader final : public Reader {
   }
 
  private:
-  struct Started {
+  struct RunningGoTest {
     Instant at;
-    Output output;
+    TruncatedOutput output;
   };
   struct Package {
-    std::map<std::string, Started> running;
-    Output output;  // output that belongs to no test
+    std::map<std::string, RunningGoTest> running;
+    TruncatedOutput output;  // output that belongs to no test
     bool has_failure = false;
   };
 
@@ -228,7 +228,7 @@ class GoReader final : public Reader {
     }
   }
 
-  void end_test(const std::string& name, const std::string& test, Report report) {
+  void end_test(const std::string& name, const std::string& test, AttemptReport report) {
     Package& package = packages_[name];
     report.output = package.running[test].output.text();
     package.running.erase(test);
@@ -241,12 +241,12 @@ class GoReader final : public Reader {
 
   // Handles the final result of a package, and reports any test that started but has no result. If
   // the package passed, such a test is a benchmark. Otherwise it was interrupted by a crash.
-  void end_package(const std::string& name, Report report, Instant now) {
+  void end_package(const std::string& name, AttemptReport report, Instant now) {
     Package& package = packages_[name];
     const bool has_failed = is_failure(report.outcome);
     while (!package.running.empty()) {
       const auto [test, started] = *package.running.begin();
-      Report rest;
+      AttemptReport rest;
       rest.outcome = has_failed ? Outcome::kCrashed : Outcome::kPassed;
       rest.duration = now - started.at;
       rest.message = has_failed ? "the process exited while this test was running" : "";
@@ -262,8 +262,8 @@ class GoReader final : public Reader {
     packages_.erase(name);
   }
 
-  std::map<std::string, Package> packages_;  // packages that have no result yet
-  std::map<std::string, Output> builds_;     // compiler output, by import path
+  std::map<std::string, Package> packages_;        // packages that have no result yet
+  std::map<std::string, TruncatedOutput> builds_;  // compiler output, by import path
 };
 
 }  // namespace

@@ -16,7 +16,7 @@ namespace quorate::runner {
 namespace {
 
 // The test files of a project, and whether they can be split into shards.
-struct Division {
+struct ShardableFiles {
   std::vector<std::string> files;
   std::string obstacle;  // why the files cannot be split; empty if they can
 };
@@ -98,7 +98,7 @@ std::vector<std::string> paths_among(std::vector<std::string> lines) {
   return lines;
 }
 
-Division divide_jest(Command command, const SuiteRequest& request) {
+ShardableFiles divide_jest(Command command, const SuiteRequest& request) {
   constexpr int kVersionWithShards = 29;
   command.words = joined({"jest", "--listTests"}, request.words);
   const std::vector<std::string> files = paths_among(lines_of(output_of(command).value_or("")));
@@ -124,7 +124,7 @@ Division divide_jest(Command command, const SuiteRequest& request) {
   return {files, files.empty() ? kOfListing : ""};
 }
 
-Division divide_vitest(Command command, const SuiteRequest& request) {
+ShardableFiles divide_vitest(Command command, const SuiteRequest& request) {
   command.words = joined({"node", "--input-type=module", "-e", kVitestProbe, "--"}, request.words);
   const std::vector<std::string> lines = joined({""}, lines_of(output_of(command).value_or("")));
   const std::vector<std::string> files = paths_among(lines);
@@ -143,9 +143,9 @@ Division divide_vitest(Command command, const SuiteRequest& request) {
 // Returns the Jest or Vitest commands to run: one per shard if `divide` finds no obstacle to
 // sharding. Each command starts with `own`, the program name and our flags. The user's arguments
 // come last, because they may end in a list-valued flag that would swallow any arguments of ours.
-Result<Found> plan_shards(const Adapter& adapter, const SuiteRequest& request,
-                          std::vector<std::string> own,
-                          Division (*divide)(Command, const SuiteRequest&)) {
+Result<DiscoveredTests> plan_shards(const Adapter& adapter, const SuiteRequest& request,
+                                    std::vector<std::string> own,
+                                    ShardableFiles (*divide)(Command, const SuiteRequest&)) {
   const std::string name(adapter.name);
   constexpr std::string_view kWithoutTests[] = {"--listTests", "--showConfig", "--clearCache",
                                                 "--listTags",  "--init",       "--version"};
@@ -172,15 +172,15 @@ Result<Found> plan_shards(const Adapter& adapter, const SuiteRequest& request,
     whole.command.modifications.push_back("PATH=path_list_prepend:" +
                                           (folder / "node_modules/.bin").string());
   }
-  const Division division = request.parts <= 1 || !request.groups.empty()
-                                ? Division{{}, "only some files run"}
-                                : divide(whole.command, request);
+  const ShardableFiles division = request.parts <= 1 || !request.groups.empty()
+                                      ? ShardableFiles{{}, "only some files run"}
+                                      : divide(whole.command, request);
   if (!division.obstacle.empty()) {
-    Found found = undivided(std::move(whole), request, division.obstacle);
+    DiscoveredTests found = undivided(std::move(whole), request, division.obstacle);
     found.files = division.files;
     return found;
   }
-  Found found;
+  DiscoveredTests found;
   found.files = division.files;
   const size_t count = std::min<size_t>(division.files.size(), request.parts);
   for (size_t number = 1; number <= count; ++number) {
@@ -192,7 +192,7 @@ Result<Found> plan_shards(const Adapter& adapter, const SuiteRequest& request,
   return found;
 }
 
-Result<Found> plan_jest(const SuiteRequest& request) {
+Result<DiscoveredTests> plan_jest(const SuiteRequest& request) {
   std::vector<std::string> words = {"jest"};
   // Jest treats file arguments as regular expressions, so replace each metacharacter in a file name
   // with the wildcard ".".
@@ -206,7 +206,7 @@ Result<Found> plan_jest(const SuiteRequest& request) {
   return plan_shards(kJestAdapter, request, words, divide_jest);
 }
 
-Result<Found> plan_vitest(const SuiteRequest& request) {
+Result<DiscoveredTests> plan_vitest(const SuiteRequest& request) {
   const std::vector<std::string> words = joined(
       joined({"vitest", "run"}, request.groups),
       {"--reporter=default", "--reporter=json", "--reporter=" + url_of_module(kVitestReporter),
@@ -214,9 +214,9 @@ Result<Found> plan_vitest(const SuiteRequest& request) {
   return plan_shards(kVitestAdapter, request, words, divide_vitest);
 }
 
-class JestReader final : public Reader {
+class JestReader final : public ReportReader {
  public:
-  using Reader::Reader;
+  using ReportReader::ReportReader;
 
   bool take_line(std::string_view raw, Instant /*now*/) override {
     if (raw.starts_with(kVitestError)) {
@@ -246,7 +246,7 @@ class JestReader final : public Reader {
     // the command itself is reported as failed, and its output shows them. If a test has failed,
     // they would go unnoticed, so report them as a separate failure.
     if (has_failure_ && errors_.contains("")) {
-      Report outside = explained(options_.folder, errors_[""]);
+      AttemptReport outside = explained(options_.folder, errors_[""]);
       outside.outcome = Outcome::kFailed;
       options_.on_result(options_.suite, std::move(outside));
     }
@@ -266,7 +266,7 @@ class JestReader final : public Reader {
           name += title + " > ";
         }
       }
-      Report report = explained(path, texts_of(array_of(test, "failureMessages")));
+      AttemptReport report = explained(path, texts_of(array_of(test, "failureMessages")));
       report.outcome = outcome_of(text_of(test, "status"));
       report.duration = from_seconds(number_of(test, "duration") / 1'000);
       has_failure = has_failure || is_failure(report.outcome);
@@ -278,7 +278,7 @@ class JestReader final : public Reader {
     has_failure_ = has_failure_ || has_failure || has_failed;
     if (has_failed && (!has_failure || has_errors ||
                        message.find("Test suite failed to run") != std::string::npos)) {
-      Report report = explained(path, has_errors ? errors_[path] : std::vector{message});
+      AttemptReport report = explained(path, has_errors ? errors_[path] : std::vector{message});
       report.outcome = Outcome::kFailed;
       report.message = "the test file failed in code outside of its tests";
       options_.on_result(group, std::move(report));
@@ -297,13 +297,13 @@ class JestReader final : public Reader {
   }
 
   // Takes the message from the first line of the errors, and the location from their stack trace.
-  [[nodiscard]] Report explained(const std::string& path,
-                                 const std::vector<std::string>& errors) const {
-    Output output;
+  [[nodiscard]] AttemptReport explained(const std::string& path,
+                                        const std::vector<std::string>& errors) const {
+    TruncatedOutput output;
     for (const std::string& error : errors) {
       output.add(plain_text(error) + "\n");
     }
-    Report report;
+    AttemptReport report;
     report.output = output.text();
     report.message = report.output.substr(0, report.output.find('\n'));
     report.detail = without_end(report.output.substr(0, report.output.find("\n    at ")), 1'000);
@@ -319,7 +319,8 @@ class JestReader final : public Reader {
   bool has_failure_ = false;
 };
 
-Adapter javascript_adapter(std::string_view name, Result<Found> (*plan)(const SuiteRequest&)) {
+Adapter javascript_adapter(std::string_view name,
+                           Result<DiscoveredTests> (*plan)(const SuiteRequest&)) {
   return {name,
           plan,
           reader_of<JestReader>,

@@ -52,9 +52,9 @@ void add_known(const Element& from, Element& to) {
   }
 }
 
-class JunitReader final : public Reader {
+class JunitReader final : public ReportReader {
  public:
-  using Reader::Reader;
+  using ReportReader::ReportReader;
 
   Status take_report(const std::string& text) override {
     Element written;
@@ -94,7 +94,7 @@ class JunitReader final : public Reader {
   // declares failures but none of its cases has failed, the suite itself is reported as failed.
   [[nodiscard]] bool take_suite(const Element& suite) const {
     const bool has_failure = take_children(suite);
-    Report report = report_of(suite);
+    AttemptReport report = report_of(suite);
     if (has_failure || (!is_failure(report.outcome) && amount_of(suite, "failures") <= 0 &&
                         amount_of(suite, "errors") <= 0)) {
       return has_failure;
@@ -107,7 +107,7 @@ class JunitReader final : public Reader {
 
   [[nodiscard]] bool take_case(const Element& test) const {
     const std::string owner = attribute_of(test, "classname");
-    Report report = report_of(test);
+    AttemptReport report = report_of(test);
     if (take_children(test)) {
       report.outcome = Outcome::kFailed;
     }
@@ -118,10 +118,10 @@ class JunitReader final : public Reader {
     return has_failed;
   }
 
-  static Report report_of(const Element& element) {
+  static AttemptReport report_of(const Element& element) {
     constexpr std::string_view kNotRun[] = {"notrun", "disabled", "skipped"};
     const std::string status = lower_case(attribute_of(element, "status"));
-    Report report;
+    AttemptReport report;
     report.duration = from_seconds(amount_of(element, "time"));
     if (is_among(status, kJunitFailures)) {
       report.outcome = Outcome::kFailed;
@@ -130,7 +130,7 @@ class JunitReader final : public Reader {
     } else {
       report.outcome = Outcome::kPassed;
     }
-    Output output;
+    TruncatedOutput output;
     for (const auto& [tag, child] : element) {
       const bool is_verdict = is_among(tag, kJunitFailures) || tag == "skipped";
       if (is_verdict && (!is_failure(report.outcome) || report.message.empty())) {

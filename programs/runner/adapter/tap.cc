@@ -17,7 +17,7 @@ constexpr size_t kTapIndent = 4;
 
 struct TapPoint {
   std::string name;
-  Report report;
+  AttemptReport report;
   size_t number = 0;  // zero if the line has no number
 };
 
@@ -86,9 +86,9 @@ std::optional<TapPoint> read_point(std::string_view text) {
   return point;
 }
 
-class TapReader final : public Reader {
+class TapReader final : public ReportReader {
  public:
-  using Reader::Reader;
+  using ReportReader::ReportReader;
 
   bool take_line(std::string_view line, Instant now) override {
     const std::string_view text = trimmed(line);
@@ -132,7 +132,7 @@ class TapReader final : public Reader {
       error_ = "the output ends with subtests whose parent test has no result line";
     }
     if (error_.empty() && levels_[0].count == 0) {
-      Report report;
+      AttemptReport report;
       report.outcome = Outcome::kSkipped;
       report.message = skip_reason_;
       options_.on_result(options_.suite, std::move(report));
@@ -162,7 +162,7 @@ class TapReader final : public Reader {
 
   // Called after reading the result line of the test `parent`, at nesting level `depth`. Marks
   // `parent` as failed if it does not have as many subtests as the nested plan line ("1..N") says.
-  void end_subtests(Report& parent, size_t depth) {
+  void end_subtests(AttemptReport& parent, size_t depth) {
     for (auto at = levels_.upper_bound(depth); at != levels_.end(); at = levels_.erase(at)) {
       const std::string miss = at->second.miss();
       if (!miss.empty() && parent.outcome != Outcome::kExpectedFailure) {
@@ -191,7 +191,7 @@ class TapReader final : public Reader {
     // Prefix the names of this test's subtests with its name. If this test is expected to fail,
     // failures of its subtests count as expected too.
     for (auto at = points_.rbegin(); at != points_.rend() && at->first > depth; ++at) {
-      Report& report = at->second.report;
+      AttemptReport& report = at->second.report;
       at->second.name = point.name + " > " + at->second.name;
       if (is_failure(report.outcome) && point.report.outcome == Outcome::kExpectedFailure) {
         report.outcome = Outcome::kExpectedFailure;
@@ -214,7 +214,7 @@ class TapReader final : public Reader {
   }
 
   std::vector<std::pair<size_t, TapPoint>> points_;  // not yet reported, with their depth
-  Output notes_;                                     // output since the last result line
+  TruncatedOutput notes_;                            // output since the last result line
   std::optional<Instant> last_at_;                   // time of the last result or the first line
   std::optional<size_t> yaml_indent_;                // set while inside a YAML block
   std::map<size_t, TapLevel> levels_;                // the open levels, by depth

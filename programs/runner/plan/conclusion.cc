@@ -7,30 +7,30 @@
 
 namespace quorate::runner {
 
-Conclusion conclude(const Progress& run) {
-  const Ledger& ledger = run.ledger();
+RunVerdict conclude(const Progress& run) {
+  const TestLedger& ledger = run.ledger();
   // kLost means that the test's workers died, which says nothing about the tested code. Such a test
   // makes the run incomplete rather than failed.
   if (ledger.failures() > ledger.count(Outcome::kLost)) {
-    return Conclusion::kFailed;
+    return RunVerdict::kFailed;
   }
   const bool has_all = std::all_of(ledger.records().begin(), ledger.records().end(),
-                                   [](const Record& record) { return record.is_done; });
+                                   [](const LedgerRecord& record) { return record.is_done; });
   if (ledger.failures() > 0 || !has_all || !run.is_complete()) {
-    return Conclusion::kIncomplete;
+    return RunVerdict::kIncomplete;
   }
   if (ledger.records().empty()) {
-    return Conclusion::kEmpty;
+    return RunVerdict::kEmpty;
   }
-  return Conclusion::kPassed;
+  return RunVerdict::kPassed;
 }
 
 std::string repetition_in_words(size_t tests) {
   return "Repeating " + in_words(tests, "test") + ": pytest was lost before its session ended.\n";
 }
 
-Report loss_of_session(size_t tests) {
-  Report report;
+AttemptReport loss_of_session(size_t tests) {
+  AttemptReport report;
   report.outcome = Outcome::kLost;
   report.message =
       "cannot confirm the results of " + in_words(tests, "test") +
@@ -38,11 +38,11 @@ Report loss_of_session(size_t tests) {
   return report;
 }
 
-std::optional<Report> failure_of_session(const Event& ended) {
+std::optional<AttemptReport> failure_of_session(const Event& ended) {
   if (ended.ending.exit_code == 0 && ended.ending.signal == 0) {
     return std::nullopt;
   }
-  Report report;
+  AttemptReport report;
   report.outcome = ended.ending.signal == 0 ? Outcome::kFailed : Outcome::kCrashed;
   report.message = "outside of any test, pytest ended with " + describe(ended.ending);
   report.output = ended.report.output;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Conclusion: decides whether a test run has passed. A run, whether local or on a cluster, exits
+// RunVerdict: decides whether a test run has passed. A run, whether local or on a cluster, exits
 // with status 0 only if conclude() finds that it has passed.
 //
-// If a check on the whole run fails, such as a coverage threshold, it is recorded in the Ledger as
-// if it were a failed test. It therefore fails the run and appears in all reports.
+// If a check on the whole run fails, such as a coverage threshold, it is recorded in the TestLedger
+// as if it were a failed test. It therefore fails the run and appears in all reports.
 #pragma once
 
 #include <cstdint>
@@ -16,14 +16,14 @@
 
 namespace quorate::runner {
 
-enum class Conclusion : uint8_t {
+enum class RunVerdict : uint8_t {
   kPassed,      // there are tests, and each has passed or was skipped
   kFailed,      // a test or a check has failed
   kIncomplete,  // nothing has failed, but a test has no result
   kEmpty,       // there is no test
 };
 
-[[nodiscard]] Conclusion conclude(const Progress& run);
+[[nodiscard]] RunVerdict conclude(const Progress& run);
 
 // A pytest failure that belongs to no particular test is reported under this name.
 inline constexpr std::string_view kPytestSession = "pytest session";
@@ -32,8 +32,8 @@ inline constexpr std::string_view kPytestSession = "pytest session";
 inline constexpr int kRepetitionsMax = 10;
 [[nodiscard]] std::string repetition_in_words(size_t tests);
 // Returns the failure to record when kRepetitionsMax is exhausted.
-[[nodiscard]] Report loss_of_session(size_t tests);
+[[nodiscard]] AttemptReport loss_of_session(size_t tests);
 // Returns a failure if a pytest process exited abnormally while it was not running a test file.
-[[nodiscard]] std::optional<Report> failure_of_session(const Event& ended);
+[[nodiscard]] std::optional<AttemptReport> failure_of_session(const Event& ended);
 
 }  // namespace quorate::runner

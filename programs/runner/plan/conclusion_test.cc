@@ -14,8 +14,8 @@
 namespace quorate::runner {
 namespace {
 
-Report report_with(Outcome outcome) {
-  Report made;
+AttemptReport report_with(Outcome outcome) {
+  AttemptReport made;
   made.outcome = outcome;
   return made;
 }
@@ -79,7 +79,7 @@ class RandomPytest {
 
   void crash(const Process& process) {
     constexpr int kSignals[] = {0, 9, 11};
-    Ending ending;
+    ProcessExit ending;
     ending.signal = kSignals[prng_.below(3)];
     run_.handle({Event::Type::kEnded, process.id, {}, {}, {}, {}, ending});
   }
@@ -91,7 +91,7 @@ class RandomPytest {
 };
 
 TEST(conclusion, a_run_has_passed_exactly_if_each_test_and_each_check_has_passed) {
-  std::map<Conclusion, size_t> seen;
+  std::map<RunVerdict, size_t> seen;
   for (uint64_t round = 0; round < 3'000; ++round) {
     Prng prng(quorate::testing::seed(round));
     const auto below = [&prng](uint64_t bound) { return static_cast<uint32_t>(prng.below(bound)); };
@@ -108,11 +108,11 @@ TEST(conclusion, a_run_has_passed_exactly_if_each_test_and_each_check_has_passed
       run.add_result(std::string(kPytestSession), report_with(Outcome::kFailed));
     }
     const bool is_good = pytest.have_all_passed() && !check_fails;
-    ASSERT_EQ(conclude(run), is_good ? Conclusion::kPassed : Conclusion::kFailed) << round;
+    ASSERT_EQ(conclude(run), is_good ? RunVerdict::kPassed : RunVerdict::kFailed) << round;
     ++seen[conclude(run)];
   }
-  EXPECT_GT(seen[Conclusion::kPassed], 300U);
-  EXPECT_GT(seen[Conclusion::kFailed], 300U);
+  EXPECT_GT(seen[RunVerdict::kPassed], 300U);
+  EXPECT_GT(seen[RunVerdict::kFailed], 300U);
 }
 
 // Simulates one run of a suite and removes the reported tests from `missing`. Returns the failed
@@ -123,7 +123,7 @@ std::set<std::string> play_suite(runner::Run& run, const Process& process, Prng&
   for (const std::string name : {"p::a", "p::b", "p"}) {
     const uint64_t fate = prng.below(6);  // 0: the test is missing; 1: it fails
     if (fate == 1 || (fate > 1 && name != "p")) {
-      const Report report = report_with(fate == 1 ? Outcome::kFailed : Outcome::kPassed);
+      const AttemptReport report = report_with(fate == 1 ? Outcome::kFailed : Outcome::kPassed);
       run.handle({Event::Type::kResult, process.id, {}, name, {}, report});
       missing.erase(name);
     }
@@ -140,7 +140,7 @@ std::set<std::string> play_suite(runner::Run& run, const Process& process, Prng&
 }
 
 TEST(conclusion, a_suite_has_passed_exactly_if_its_last_run_has_and_no_failed_test_is_missing) {
-  std::map<Conclusion, size_t> seen;
+  std::map<RunVerdict, size_t> seen;
   for (uint64_t round = 0; round < 2'000; ++round) {
     Prng prng(quorate::testing::seed(round));
     runner::Run run({1, static_cast<uint32_t>(prng.below(3)), 0, {}}, {});
@@ -159,28 +159,28 @@ TEST(conclusion, a_suite_has_passed_exactly_if_its_last_run_has_and_no_failed_te
     const bool is_bad = !failed.empty() ||
                         std::any_of(missing.begin(), missing.end(),
                                     [&](const auto& name) { return ever_failed.contains(name); });
-    ASSERT_EQ(conclude(run) == Conclusion::kFailed, is_bad) << round;
-    ASSERT_NE(conclude(run), Conclusion::kIncomplete) << round;
+    ASSERT_EQ(conclude(run) == RunVerdict::kFailed, is_bad) << round;
+    ASSERT_NE(conclude(run), RunVerdict::kIncomplete) << round;
     ++seen[conclude(run)];
   }
-  EXPECT_GT(seen[Conclusion::kPassed], 300U);
-  EXPECT_GT(seen[Conclusion::kFailed], 300U);
+  EXPECT_GT(seen[RunVerdict::kPassed], 300U);
+  EXPECT_GT(seen[RunVerdict::kFailed], 300U);
 }
 
 TEST(conclusion, a_run_without_tests_or_without_a_result_has_not_passed) {
   runner::Run run({1, 0, 0, {}}, {});
-  EXPECT_EQ(conclude(run), Conclusion::kEmpty);
+  EXPECT_EQ(conclude(run), RunVerdict::kEmpty);
   run.add_file({"f", {}, false, {}, 0, {}});
   const auto process = run.next_process();
   run.handle({Event::Type::kFound, process->id, {}, {}, {"f::a"}});
   run.stop();
   run.handle({Event::Type::kComplete, process->id, {}});
-  EXPECT_EQ(conclude(run), Conclusion::kIncomplete);
+  EXPECT_EQ(conclude(run), RunVerdict::kIncomplete);
 }
 
 // The client has listed two tests, and a worker reports the tests in `passed` as passed.
-Conclusion conclude_after(const std::vector<std::string>& passed, Outcome of_task) {
-  Tracker tracker;
+RunVerdict conclude_after(const std::vector<std::string>& passed, Outcome of_task) {
+  RemoteRunTracker tracker;
   (void)tracker.add_task({"f::a[10:00]", "f::b"}, {});
   TaskUpdate update = {1, "f", TaskUpdate::State::kEnded, "w", "7-1-50", report_with(of_task)};
   for (const std::string& name : passed) {
@@ -191,11 +191,11 @@ Conclusion conclude_after(const std::vector<std::string>& passed, Outcome of_tas
 }
 
 TEST(conclusion, a_worker_must_report_each_test_that_the_client_has_listed) {
-  EXPECT_EQ(conclude_after({"f::a[10:00]", "f::b"}, Outcome::kPassed), Conclusion::kPassed);
-  EXPECT_EQ(conclude_after({"f::a[10:01]", "f::b"}, Outcome::kPassed), Conclusion::kPassed);
-  EXPECT_EQ(conclude_after({"f::a[10:00]", "f::c"}, Outcome::kPassed), Conclusion::kFailed);
-  EXPECT_EQ(conclude_after({"f::b"}, Outcome::kPassed), Conclusion::kFailed);
-  EXPECT_EQ(conclude_after({"f::a[10:00]", "f::b"}, Outcome::kFailed), Conclusion::kFailed);
+  EXPECT_EQ(conclude_after({"f::a[10:00]", "f::b"}, Outcome::kPassed), RunVerdict::kPassed);
+  EXPECT_EQ(conclude_after({"f::a[10:01]", "f::b"}, Outcome::kPassed), RunVerdict::kPassed);
+  EXPECT_EQ(conclude_after({"f::a[10:00]", "f::c"}, Outcome::kPassed), RunVerdict::kFailed);
+  EXPECT_EQ(conclude_after({"f::b"}, Outcome::kPassed), RunVerdict::kFailed);
+  EXPECT_EQ(conclude_after({"f::a[10:00]", "f::b"}, Outcome::kFailed), RunVerdict::kFailed);
 }
 
 }  // namespace

@@ -7,18 +7,18 @@ namespace quorate::runner {
 namespace {
 
 // The limit for the stored output of all failed tests together. Beyond it, a failure keeps only the
-// few lines that explain it (Report::detail).
+// few lines that explain it (AttemptReport::detail).
 constexpr size_t kOutputBytesMax = 64 * 1024 * 1024;
 
 }  // namespace
 
-RecordId Ledger::add(std::string name) {
+RecordId TestLedger::add(std::string name) {
   records_.push_back({std::move(name), {}, false});
   return static_cast<RecordId>(records_.size() - 1);
 }
 
-bool Ledger::close(RecordId test, Attempt attempt, bool may_retry) {
-  Record& record = records_[test];
+bool TestLedger::close(RecordId test, Attempt attempt, bool may_retry) {
+  LedgerRecord& record = records_[test];
   const Outcome outcome = attempt.report.outcome;
   if (is_failure(outcome)) {
     explain(attempt.report);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Ledger: records every test of a run with all its attempts.
+// TestLedger: records every test of a run with all its attempts.
 //
 // The last attempt determines the outcome. A test that first failed and then passed is flaky.
 #pragma once
@@ -20,31 +20,31 @@ namespace quorate::runner {
 using RecordId = uint32_t;
 
 struct Attempt {
-  Report report;
+  AttemptReport report;
   uint32_t slot = 0;
   Instant started;
   std::string worker = {};   // the worker that ran it; empty for a local run
   std::string attempt = {};  // the cluster's attempt ID, such as "3-17-4711"
 };
 
-struct Record {
+struct LedgerRecord {
   std::string name;
   std::vector<Attempt> attempts;
   bool is_done = false;
 
   // REQUIRES: is_done.
-  [[nodiscard]] const Report& report() const { return attempts.back().report; }
+  [[nodiscard]] const AttemptReport& report() const { return attempts.back().report; }
   [[nodiscard]] bool has_failed() const { return is_done && is_failure(report().outcome); }
   [[nodiscard]] bool is_flaky() const {
     return is_done && !has_failed() && is_failure(attempts.front().report.outcome);
   }
 };
 
-class Ledger {
+class TestLedger {
  public:
   // A failed test may be retried up to `retries` times. Unless `keeps_output` is set, the output of
   // passed tests is dropped, because it is large in total and rarely read.
-  explicit Ledger(uint32_t retries, bool keeps_output = false)
+  explicit TestLedger(uint32_t retries, bool keeps_output = false)
       : retries_(retries), keeps_output_(keeps_output) {}
 
   RecordId add(std::string name);
@@ -52,7 +52,7 @@ class Ledger {
   // left, and `may_retry` is set. Otherwise the result is final, and the function returns true.
   bool close(RecordId test, Attempt attempt, bool may_retry = true);
 
-  [[nodiscard]] const std::vector<Record>& records() const { return records_; }
+  [[nodiscard]] const std::vector<LedgerRecord>& records() const { return records_; }
   [[nodiscard]] size_t done() const { return done_; }
   [[nodiscard]] size_t count(Outcome outcome) const {
     return counts_[static_cast<size_t>(outcome)];
@@ -65,7 +65,7 @@ class Ledger {
  private:
   const uint32_t retries_;
   const bool keeps_output_;
-  std::vector<Record> records_;
+  std::vector<LedgerRecord> records_;
   std::vector<RecordId> updates_;
   std::array<size_t, kOutcomes> counts_ = {};
   size_t done_ = 0;
@@ -74,7 +74,7 @@ class Ledger {
 };
 
 // A test that is currently running.
-struct Running {
+struct RunningTest {
   std::string name;
   uint32_t slot = 0;
   Instant started;
@@ -91,16 +91,17 @@ struct WorkerState {
   std::string address = {};  // address of its output server
 };
 
-// A read-only view of a run for display. Run implements it for local runs, Tracker for a cluster.
+// A read-only view of a run for display. Run implements it for local runs, RemoteRunTracker for a
+// cluster.
 class Progress {
  public:
   virtual ~Progress() = default;
 
-  [[nodiscard]] virtual const Ledger& ledger() const = 0;
+  [[nodiscard]] virtual const TestLedger& ledger() const = 0;
   // Returns whether every test has its final result.
   [[nodiscard]] virtual bool is_complete() const = 0;
   [[nodiscard]] virtual uint32_t slots() const = 0;
-  [[nodiscard]] virtual std::vector<Running> running() const = 0;
+  [[nodiscard]] virtual std::vector<RunningTest> running() const = 0;
   // Empty for a local run.
   [[nodiscard]] virtual std::vector<WorkerState> workers() const { return {}; }
   // Returns how many tests there will be, or zero if that is not known yet.

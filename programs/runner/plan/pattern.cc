@@ -26,7 +26,7 @@ class PatternParser {
     if (!error_.empty()) {
       return Status(Code::kInvalidArgument, error_);
     }
-    patch(whole, add({Pattern::Step::kFound}));
+    patch(whole, add({Pattern::Opcode::kFound}));
     pattern_.start_ = whole.start;
     return std::move(pattern_);
   }
@@ -65,7 +65,7 @@ class PatternParser {
     while (error_.empty() && at_ < text_.size() && text_[at_] == '|') {
       ++at_;
       const Fragment right = sequence();
-      all.start = add({Pattern::Step::kSplit, all.start, right.start});
+      all.start = add({Pattern::Opcode::kSplit, all.start, right.start});
       all.ends.insert(all.ends.end(), right.ends.begin(), right.ends.end());
     }
     --depth_;
@@ -75,7 +75,7 @@ class PatternParser {
   Fragment sequence() {
     // Start with a no-op instruction, so that an empty sequence is a valid fragment too. The no-op
     // is a split whose two branches both lead to whatever follows.
-    Fragment all = single({Pattern::Step::kSplit});
+    Fragment all = single({Pattern::Opcode::kSplit});
     all.ends.push_back({all.start, true});
     while (error_.empty() && at_ < text_.size() && text_[at_] != '|' && text_[at_] != ')') {
       Fragment part = repeated();
@@ -89,7 +89,7 @@ class PatternParser {
     Fragment part = atom();
     while (error_.empty() && at_ < text_.size() && is_repetition(text_[at_])) {
       const char kind = text_[at_++];
-      const uint32_t split = add({Pattern::Step::kSplit, part.start});
+      const uint32_t split = add({Pattern::Opcode::kSplit, part.start});
       if (kind == '?') {
         part.start = split;
         part.ends.push_back({split, true});
@@ -118,9 +118,9 @@ class PatternParser {
       return {};
     }
     if (c == '^' || c == '$') {
-      return single({c == '^' ? Pattern::Step::kBegin : Pattern::Step::kEnd});
+      return single({c == '^' ? Pattern::Opcode::kBegin : Pattern::Opcode::kEnd});
     }
-    Pattern::Instruction instruction = {Pattern::Step::kByte};
+    Pattern::Instruction instruction = {Pattern::Opcode::kByte};
     if (c == '[') {
       read_set(instruction.bytes);
     } else if (c == '.') {
@@ -173,21 +173,21 @@ class PatternParser {
 
 Result<Pattern> Pattern::compile(std::string_view text) { return PatternParser(text).parse(); }
 
-Scanner::Scanner(Pattern pattern)
+PatternScanner::PatternScanner(Pattern pattern)
     : pattern_(std::move(pattern)), seen_(pattern_.program_.size(), 0) {
   follow(pattern_.start_, false);
   states_.swap(next_);
   at_begin_ = false;
 }
 
-void Scanner::feed(std::string_view piece) {
+void PatternScanner::feed(std::string_view piece) {
   for (size_t at = 0; at < piece.size() && !found_; ++at) {
     const auto byte = static_cast<uint8_t>(piece[at]);
     ++round_;
     next_.clear();
     for (const uint32_t state : states_) {
       const Pattern::Instruction& instruction = pattern_.program_[state];
-      if (instruction.step == Pattern::Step::kByte && instruction.bytes.test(byte)) {
+      if (instruction.step == Pattern::Opcode::kByte && instruction.bytes.test(byte)) {
         follow(instruction.next, false);
       }
     }
@@ -197,11 +197,11 @@ void Scanner::feed(std::string_view piece) {
   }
 }
 
-bool Scanner::finish() {
+bool PatternScanner::finish() {
   const std::vector<uint32_t> last = states_;
   ++round_;
   for (const uint32_t state : last) {
-    if (pattern_.program_[state].step == Pattern::Step::kEnd) {
+    if (pattern_.program_[state].step == Pattern::Opcode::kEnd) {
       follow(state, true);
     }
   }
@@ -209,7 +209,7 @@ bool Scanner::finish() {
 }
 
 // Adds the epsilon closure of `at` to next_: all states reachable without consuming a byte.
-void Scanner::follow(uint32_t at, bool is_end) {
+void PatternScanner::follow(uint32_t at, bool is_end) {
   stack_.push_back(at);
   while (!stack_.empty()) {
     const uint32_t state = stack_.back();
@@ -220,18 +220,18 @@ void Scanner::follow(uint32_t at, bool is_end) {
     seen_[state] = round_;
     const Pattern::Instruction& instruction = pattern_.program_[state];
     switch (instruction.step) {
-      case Pattern::Step::kFound: found_ = true; break;
-      case Pattern::Step::kByte: next_.push_back(state); break;
-      case Pattern::Step::kSplit:
+      case Pattern::Opcode::kFound: found_ = true; break;
+      case Pattern::Opcode::kByte: next_.push_back(state); break;
+      case Pattern::Opcode::kSplit:
         stack_.push_back(instruction.next);
         stack_.push_back(instruction.other);
         break;
-      case Pattern::Step::kBegin:
+      case Pattern::Opcode::kBegin:
         if (at_begin_) {
           stack_.push_back(instruction.next);
         }
         break;
-      case Pattern::Step::kEnd:
+      case Pattern::Opcode::kEnd:
         if (is_end) {
           stack_.push_back(instruction.next);
         } else {

@@ -22,12 +22,12 @@ class Pattern {
   [[nodiscard]] static Result<Pattern> compile(std::string_view text);
 
  private:
-  friend class Scanner;
+  friend class PatternScanner;
   friend class PatternParser;
 
-  enum class Step : uint8_t { kByte, kSplit, kBegin, kEnd, kFound };
+  enum class Opcode : uint8_t { kByte, kSplit, kBegin, kEnd, kFound };
   struct Instruction {
-    Step step = Step::kFound;
+    Opcode step = Opcode::kFound;
     uint32_t next = 0;
     uint32_t other = 0;  // kSplit: the second branch
     std::bitset<256> bytes = {};
@@ -37,9 +37,9 @@ class Pattern {
 };
 
 // Searches for one pattern in a text that arrives in pieces.
-class Scanner {
+class PatternScanner {
  public:
-  explicit Scanner(Pattern pattern);
+  explicit PatternScanner(Pattern pattern);
   void feed(std::string_view piece);
   // Marks the end of the text, where '$' can match. Returns true if the pattern was found.
   bool finish();

@@ -14,9 +14,9 @@ bool finds(std::string_view pattern, std::string_view text) {
     ADD_FAILURE() << pattern << ": " << compiled.status().message();
     return false;
   }
-  Scanner whole(*compiled);
+  PatternScanner whole(*compiled);
   whole.feed(text);
-  Scanner pieces(*compiled);
+  PatternScanner pieces(*compiled);
   for (const char byte : text) {
     pieces.feed({&byte, 1});
   }

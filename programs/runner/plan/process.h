@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Process describes a test process that the class Machine should run. Event is what Machine reports
-// about that process.
+// Process describes a test process that the class ProcessPool should run. Event is what ProcessPool
+// reports about that process.
 //
 // A Process is self-contained: running it needs no other knowledge of the tests. Events identify a
 // process by its ID, and a test by its name within that process.
@@ -67,8 +67,8 @@ struct Event {
   Instant at;
   std::string name = {};
   std::vector<std::string> names = {};
-  Report report = {};
-  Ending ending = {};
+  AttemptReport report = {};
+  ProcessExit ending = {};
   std::vector<std::string> groups = {};  // for kFound with only_lists: the xdist_group of each test
   bool blames_machine = false;           // kEnded: the tool cannot start on this machine
 };

@@ -74,14 +74,14 @@ TEST(screen, shows_the_progress_bar_and_the_running_tests) {
   (void)story.start();
   const uint32_t second = story.start();
   story.now = story.now + Duration::seconds(2);
-  const Screen wide(story.run, terminal(70), began);
+  const ScreenFormatter wide(story.run, terminal(70), began);
   EXPECT_EQ(wide.opening(), "2 tests, 2 slots on this machine, about 4.0 s\n");
   EXPECT_EQ(wide.area(story.now),
             "━━━━━━━━━━━━━━━━━━━━────────────────────  0 of 2, 2.0 s left\n"
             "  1  tests/a_long_name_of_a_test                                 2.0 s\n"
             "  2  b                                                           2.0 s");
   story.end(second, Outcome::kPassed);
-  EXPECT_EQ(Screen(story.run, terminal(40), began).area(story.now),
+  EXPECT_EQ(ScreenFormatter(story.run, terminal(40), began).area(story.now),
             "━━━━━━━────────  1/2  2.0 s left");
 }
 
@@ -91,7 +91,7 @@ TEST(screen, a_failure_shows_its_reason_and_suggests_the_next_command) {
   const Instant began = story.now;
   story.end(story.start(), Outcome::kFailed, "x.cc:7: Failure\nexpected 1\n");
   story.end(story.start(), Outcome::kFailed, "x.cc:7: Failure\nexpected 1\n");
-  const Screen screen(story.run, terminal(60), began);
+  const ScreenFormatter screen(story.run, terminal(60), began);
   ASSERT_EQ(story.run.drain_updates(), (std::vector<RecordId>{0}));
   EXPECT_EQ(screen.update_text(0),
             "FAIL     a                                             1.5 s\n"
@@ -103,7 +103,7 @@ TEST(screen, a_failure_shows_its_reason_and_suggests_the_next_command) {
             "         expected 1\n"
             "slowest  1.5 s  a\n"
             "again    quorate test --last-failed\n");
-  EXPECT_EQ(Screen(story.run, {}, began).update_text(0),
+  EXPECT_EQ(ScreenFormatter(story.run, {}, began).update_text(0),
             "FAIL a (1.5 s, attempt 2)\n"
             "    x.cc:7: expected 1\n"
             "    x.cc:7: Failure\n"
@@ -114,11 +114,12 @@ TEST(screen, a_green_run_ends_with_one_line) {
   Story story;
   story.add("a", 0);
   story.end(story.start(), Outcome::kPassed);
-  EXPECT_EQ(Screen(story.run, terminal(80), story.now).summary(story.now), "1 passed, in 0.00 s\n");
+  EXPECT_EQ(ScreenFormatter(story.run, terminal(80), story.now).summary(story.now),
+            "1 passed, in 0.00 s\n");
 }
 
 TEST(screen, shows_the_workers_of_a_cluster) {
-  Tracker tracker;
+  RemoteRunTracker tracker;
   (void)tracker.add_task({"tests/a_long_name_of_a_test"}, Duration::seconds(6));
   (void)tracker.add_task({"b"}, Duration::seconds(2));
   (void)tracker.take_workers({{"build-1", 4, 2}, {"laptop", 2, 0}, {"x", 2, 1}}, {});
@@ -136,7 +137,7 @@ TEST(screen, shows_the_workers_of_a_cluster) {
   const auto lost =
       tracker.take_workers({{"build-1", 4, 2}, {"laptop", 2, 0}}, began + Duration::seconds(1));
   ASSERT_EQ(lost.size(), 1U);
-  const Screen screen(tracker, terminal(70), began);
+  const ScreenFormatter screen(tracker, terminal(70), began);
   EXPECT_EQ(screen.opening(), "2 tests, 3 workers with 6 slots, about 1.3 s\n");
   EXPECT_EQ(screen.lost("x", 1), "LOST     x does not respond. Its test runs elsewhere.\n");
   EXPECT_EQ(screen.area(began + Duration::seconds(4)),
@@ -150,7 +151,7 @@ TEST(reports, a_flaky_and_a_failed_test_keep_their_attempts) {
   Story story;
   story.add("Suite.flaky", 2);
   story.add("tests/test_a.py::TestB::test_c[x.y]", 1);
-  RunFacts facts;
+  RunMetadata facts;
   facts.id = "7";
   facts.command = "quorate test <x>";
   facts.machine = "laptop";

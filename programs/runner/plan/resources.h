@@ -43,11 +43,11 @@ class Resources {
   void release(const std::vector<GroupAllocation>& groups);
 
  private:
-  struct Amount {
+  struct Capacity {
     uint32_t total = 0;
     uint32_t free = 0;
   };
-  std::map<std::string, std::map<std::string, Amount>> types_;
+  std::map<std::string, std::map<std::string, Capacity>> types_;
   bool known_ = false;
 };
 

@@ -44,16 +44,16 @@ std::string json_string(std::string_view text) {
   return quoted + "\"";
 }
 
-std::string json_lines(const RunFacts& facts, const std::vector<Record>& records) {
+std::string json_lines(const RunMetadata& facts, const std::vector<LedgerRecord>& records) {
   std::string text;
-  for (const Record& record : records) {
+  for (const LedgerRecord& record : records) {
     if (!record.is_done) {
       text += "{\"run\":" + json_string(facts.id) + ",\"test\":" + json_string(record.name) +
               ",\"outcome\":\"not run\"}\n";
       continue;
     }
     const Attempt& last = record.attempts.back();
-    const Report& report = last.report;
+    const AttemptReport& report = last.report;
     const bool ran = last.started != Instant();
     text += "{\"run\":" + json_string(facts.id) + ",\"test\":" + json_string(record.name) +
             ",\"outcome\":" + json_string(name_of(report.outcome)) +
@@ -101,27 +101,27 @@ std::string attribute(std::string_view name, std::string_view value) {
   return " " + std::string(name) + "=\"" + escaped(value) + "\"";
 }
 
-std::string opening_of(std::string_view element, const Report& report) {
+std::string opening_of(std::string_view element, const AttemptReport& report) {
   const std::string message =
       report.message.empty() ? std::string(name_of(report.outcome)) : report.message;
   return "    <" + std::string(element) + attribute("message", message) +
          attribute("type", name_of(report.outcome)) + ">";
 }
 
-std::string text_of(const Report& report) {
+std::string text_of(const AttemptReport& report) {
   return report.place + (report.place.empty() ? "" : "\n") +
          (report.output.empty() ? report.detail : report.output);
 }
 
 // Returns a <rerunFailure> or <flakyFailure> element for one attempt.
-std::string repeated(std::string_view element, const Attempt& attempt, const RunFacts& facts) {
+std::string repeated(std::string_view element, const Attempt& attempt, const RunMetadata& facts) {
   return opening_of(element, attempt.report) + "<stackTrace>" + escaped(text_of(attempt.report)) +
          "</stackTrace><system-out>on " +
          escaped(attempt.worker.empty() ? facts.machine : attempt.worker) + ", slot " +
          std::to_string(attempt.slot + 1) + "</system-out></" + std::string(element) + ">\n";
 }
 
-std::string case_of(const Record& record, const RunFacts& facts) {
+std::string case_of(const LedgerRecord& record, const RunMetadata& facts) {
   const auto [class_name, name] = class_and_name(record.name);
   Duration duration;
   if (record.is_done) {
@@ -132,9 +132,9 @@ std::string case_of(const Record& record, const RunFacts& facts) {
   if (!record.is_done) {
     return text + "    <skipped message=\"not run\"/>\n  </testcase>\n";
   }
-  const Report& last = record.report();
+  const AttemptReport& last = record.report();
   if (record.has_failed()) {
-    const Report& first = record.attempts.front().report;
+    const AttemptReport& first = record.attempts.front().report;
     text += opening_of("failure", first) + escaped(text_of(first)) + "</failure>\n";
     for (size_t at = 1; at < record.attempts.size(); ++at) {
       text += repeated("rerunFailure", record.attempts[at], facts);
@@ -172,11 +172,11 @@ std::string escaped(std::string_view text) {
   return safe;
 }
 
-std::string junit_xml(const RunFacts& facts, const std::vector<Record>& records) {
+std::string junit_xml(const RunMetadata& facts, const std::vector<LedgerRecord>& records) {
   size_t failures = 0;
   size_t skipped = 0;
   std::string cases;
-  for (const Record& record : records) {
+  for (const LedgerRecord& record : records) {
     const Outcome outcome = record.is_done ? record.report().outcome : Outcome::kSkipped;
     if (is_failure(outcome)) {
       ++failures;
@@ -226,7 +226,7 @@ svg { width: 100%; border: 1px solid var(--line); }
 summary { cursor: pointer; } .facts { opacity: .7; } .worker { margin: .6rem 0 .1rem; }
 )";
 
-std::string_view class_of(const Attempt& attempt, const Record& record) {
+std::string_view class_of(const Attempt& attempt, const LedgerRecord& record) {
   if (is_failure(attempt.report.outcome)) {
     return record.is_flaky() ? "flaky" : "failed";
   }
@@ -236,8 +236,8 @@ std::string_view class_of(const Attempt& attempt, const Record& record) {
   return "passed";
 }
 
-struct Box {
-  const Record* record;
+struct TimelineBox {
+  const LedgerRecord* record;
   const Attempt* attempt;
   uint32_t row;
 };
@@ -246,20 +246,21 @@ struct Box {
 // into the row for the slot in which it ran. If it would overlap another box there, it goes into
 // the first free row. Overlaps occur because the cluster does not report the slots of retried
 // attempts.
-std::vector<Box> boxes_of(const std::string& worker, const std::vector<Record>& records) {
-  std::vector<Box> boxes;
-  for (const Record& record : records) {
+std::vector<TimelineBox> boxes_of(const std::string& worker,
+                                  const std::vector<LedgerRecord>& records) {
+  std::vector<TimelineBox> boxes;
+  for (const LedgerRecord& record : records) {
     for (const Attempt& attempt : record.attempts) {
       if (attempt.started != Instant() && attempt.worker == worker) {
         boxes.push_back({&record, &attempt, attempt.slot});
       }
     }
   }
-  std::stable_sort(boxes.begin(), boxes.end(), [](const Box& a, const Box& b) {
+  std::stable_sort(boxes.begin(), boxes.end(), [](const TimelineBox& a, const TimelineBox& b) {
     return a.attempt->started < b.attempt->started;
   });
   std::vector<Instant> free_at;  // for each row, when its last box ends
-  for (Box& box : boxes) {
+  for (TimelineBox& box : boxes) {
     free_at.resize(std::max<size_t>(free_at.size(), box.row + 1));
     const auto is_free = [&](Instant end) { return end <= box.attempt->started + kOverlapMax; };
     if (!is_free(free_at[box.row])) {
@@ -273,12 +274,12 @@ std::vector<Box> boxes_of(const std::string& worker, const std::vector<Record>& 
 }
 
 // Returns the SVG timeline of one worker, with one row per slot and one box per attempt.
-std::string timeline_of(const std::string& worker, const RunFacts& facts,
-                        const std::vector<Record>& records) {
+std::string timeline_of(const std::string& worker, const RunMetadata& facts,
+                        const std::vector<LedgerRecord>& records) {
   const int64_t whole = std::max<int64_t>(1, facts.duration.micros());
   uint32_t rows = 1;
   std::string text;
-  for (const Box& box : boxes_of(worker, records)) {
+  for (const TimelineBox& box : boxes_of(worker, records)) {
     const Attempt& attempt = *box.attempt;
     rows = std::max(rows, box.row + 1);
     const int64_t x = std::max<int64_t>(0, (attempt.started - facts.began).micros()) * kWidth;
@@ -297,9 +298,9 @@ std::string timeline_of(const std::string& worker, const RunFacts& facts,
          "px\">\n" + text + "</svg>\n";
 }
 
-std::string timeline(const RunFacts& facts, const std::vector<Record>& records) {
+std::string timeline(const RunMetadata& facts, const std::vector<LedgerRecord>& records) {
   std::set<std::string> workers;
-  for (const Record& record : records) {
+  for (const LedgerRecord& record : records) {
     for (const Attempt& attempt : record.attempts) {
       if (attempt.started != Instant()) {  // a zero start time means that the test never started
         workers.insert(attempt.worker);
@@ -314,13 +315,14 @@ std::string timeline(const RunFacts& facts, const std::vector<Record>& records) 
   return text;
 }
 
-std::string failures(const std::vector<Record>& records) {
+std::string failures(const std::vector<LedgerRecord>& records) {
   std::string text;
-  for (const Record& record : records) {
+  for (const LedgerRecord& record : records) {
     if (!record.has_failed() && !record.is_flaky()) {
       continue;
     }
-    const Report& report = record.has_failed() ? record.report() : record.attempts.front().report;
+    const AttemptReport& report =
+        record.has_failed() ? record.report() : record.attempts.front().report;
     text += "<details><summary><code>" + escaped(record.name) + "</code> " +
             std::string(record.is_flaky() ? "flaky" : name_of(report.outcome)) + ": " +
             escaped(report.message) + "</summary><pre>" +
@@ -332,29 +334,29 @@ std::string failures(const std::vector<Record>& records) {
   return "<h2>Failed and flaky</h2>\n" + text;
 }
 
-std::string slowest(const std::vector<Record>& records) {
-  std::vector<const Record*> order;
-  for (const Record& record : records) {
+std::string slowest(const std::vector<LedgerRecord>& records) {
+  std::vector<const LedgerRecord*> order;
+  for (const LedgerRecord& record : records) {
     if (record.is_done) {
       order.push_back(&record);
     }
   }
-  std::stable_sort(order.begin(), order.end(), [](const Record* a, const Record* b) {
+  std::stable_sort(order.begin(), order.end(), [](const LedgerRecord* a, const LedgerRecord* b) {
     return a->report().duration > b->report().duration;
   });
   order.resize(std::min(order.size(), kSlowestMax));
   std::string text = "<h2>Slowest</h2>\n<table>\n";
-  for (const Record* record : order) {
+  for (const LedgerRecord* record : order) {
     text += "<tr><td class=\"time\">" + in_words(record->report().duration) +
             "</td><td class=\"name\">" + escaped(record->name) + "</td></tr>\n";
   }
   return text + "</table>\n";
 }
 
-std::string counts_of(const std::vector<Record>& records) {
+std::string counts_of(const std::vector<LedgerRecord>& records) {
   std::array<size_t, kOutcomes> counts = {};
   size_t left = 0;
-  for (const Record& record : records) {
+  for (const LedgerRecord& record : records) {
     if (record.is_done) {
       ++counts[static_cast<size_t>(record.report().outcome)];
     } else {
@@ -375,7 +377,7 @@ std::string counts_of(const std::vector<Record>& records) {
 
 }  // namespace
 
-std::string html_page(const RunFacts& facts, const std::vector<Record>& records) {
+std::string html_page(const RunMetadata& facts, const std::vector<LedgerRecord>& records) {
   return "<!doctype html>\n<html lang=\"en\"><head><meta charset=\"utf-8\">\n<title>" +
          escaped(facts.command) + "</title>\n<style>" + std::string(kStyle) +
          "</style></head><body>\n<h1>" + counts_of(records) + "</h1>\n<p class=\"facts\"><code>" +

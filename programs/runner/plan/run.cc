@@ -10,7 +10,7 @@ namespace {
 
 constexpr int kKillSignal = 9;
 
-bool ended_well(const Ending& ending) {
+bool ended_well(const ProcessExit& ending) {
   return ending.exit_code == 0 && ending.signal == 0 && !ending.timed_out;
 }
 
@@ -45,7 +45,7 @@ void Run::add_test(Test test) {
   add_planned(std::move(entry));
 }
 
-void Run::add_file(FilePart part) {
+void Run::add_file(FileShard part) {
   TestState entry;
   entry.test.expected = part.expected;
   entry.test.locks = part.locks;
@@ -68,7 +68,7 @@ void Run::repeat_tests(const std::vector<std::string>& names) {
   }
 }
 
-void Run::add_result(const std::string& name, Report report) {
+void Run::add_result(const std::string& name, AttemptReport report) {
   const auto [known, is_new] = in_files_.try_emplace(name, 0);
   // Record each name only once, because every pytest process reports the same collection errors.
   if (is_new) {
@@ -110,7 +110,7 @@ std::optional<Process> Run::next_process() {
     }
     const Test& first = tests_[next->tests.front()].test;
     if (!first.refusal.empty()) {
-      Report report = failure(first.refusal);
+      AttemptReport report = failure(first.refusal);
       report.outcome = first.is_disabled ? Outcome::kSkipped : Outcome::kFailed;
       refuse(next->tests.front(), std::move(report));
       continue;
@@ -131,8 +131,8 @@ uint32_t Run::free_slot() const {
   return static_cast<uint32_t>(std::find(used.begin(), used.end(), false) - used.begin());
 }
 
-// Fills in the fields that the Machine needs to start a process: its ID, slot, kind and command.
-// The scheduler has set only the tests and the resources in `chosen`.
+// Fills in the fields that the ProcessPool needs to start a process: its ID, slot, kind and
+// command. The scheduler has set only the tests and the resources in `chosen`.
 Run::ProcessState Run::describe_process(Process chosen) {
   ProcessState state;
   state.process = std::move(chosen);
@@ -289,7 +289,7 @@ void Run::end_program(const ProcessState& state, const Event& event) {
     if (found == state.reports.end()) {
       continue;
     }
-    Report report = found->second;
+    AttemptReport report = found->second;
     const bool runs_alone_in_ctest = !tests_[test].test.command.words.empty();
     if ((is_contradiction && state.process.tests.size() > 1) ||
         (runs_alone_in_ctest && is_failure(report.outcome))) {
@@ -328,7 +328,7 @@ void Run::lose_program_tests(const ProcessState& state, const Event& event) {
                  report_of_crash(event.report, event.ending, event.at - state.current_began),
                  event.at);
     } else {
-      Report report = report_of_crash(event.report, event.ending, event.at - state.began);
+      AttemptReport report = report_of_crash(event.report, event.ending, event.at - state.began);
       report.message = "the program did not run the test; it ended with " + describe(event.ending);
       close_test(state, test, std::move(report), event.at);
     }
@@ -380,11 +380,11 @@ void Run::end_file(ProcessState& state, const Event& event) {
 void Run::give_up_missing(const ProcessState& state, Instant now) {
   for (const std::string& name : state.process.names) {
     const RecordId record_id = in_files_.find(name)->second;
-    const Record& record = ledger_.records()[record_id];
+    const LedgerRecord& record = ledger_.records()[record_id];
     if (state.by_name.contains(name) || record.is_done) {
       continue;
     }
-    Report report = record.attempts.empty() ? failure("") : record.attempts.back().report;
+    AttemptReport report = record.attempts.empty() ? failure("") : record.attempts.back().report;
     if (!report.message.empty()) {
       report.message += "; ";
     }
@@ -492,7 +492,8 @@ void Run::end_suite(ProcessState& state, const Event& event) {
   for (const auto& [name, record_id] : std::exchange(entry.failed_before, {})) {
     const bool is_group = name == state.process.file || name.find("::") == std::string::npos;
     const bool has_passed = is_group && !state.has_failure && !is_interrupted_;
-    Report report = has_passed ? Report() : ledger_.records()[record_id].attempts.back().report;
+    AttemptReport report =
+        has_passed ? AttemptReport() : ledger_.records()[record_id].attempts.back().report;
     ledger_.close(record_id, {std::move(report), state.process.slot, event.at}, false);
   }
   ++files_done_;
@@ -500,7 +501,7 @@ void Run::end_suite(ProcessState& state, const Event& event) {
   finish(test, true);
 }
 
-void Run::close_test(const ProcessState& state, TestId id, Report report, Instant now) {
+void Run::close_test(const ProcessState& state, TestId id, AttemptReport report, Instant now) {
   const bool failed = is_failure(report.outcome);
   if (failed && is_interrupted_) {
     schedule_.repeat(id, true);
@@ -514,12 +515,13 @@ void Run::close_test(const ProcessState& state, TestId id, Report report, Instan
   }
 }
 
-void Run::close_in_file(const ProcessState& state, RecordId record_id, Report report, Instant now) {
+void Run::close_in_file(const ProcessState& state, RecordId record_id, AttemptReport report,
+                        Instant now) {
   const bool failed = is_failure(report.outcome);
   // This pytest result may be for a name that already has a final result, for example if several
   // processes have failed to import the same file. The new result then counts only if it is a
   // failure and the earlier one was not.
-  const Record& record = ledger_.records()[record_id];
+  const LedgerRecord& record = ledger_.records()[record_id];
   const bool was_done = record.is_done;
   ran_in_[record.name] = state.process.tests.front();
   if ((failed && is_interrupted_) || (was_done && (!failed || record.has_failed()))) {
@@ -533,7 +535,7 @@ void Run::close_in_file(const ProcessState& state, RecordId record_id, Report re
   }
 }
 
-void Run::refuse(TestId id, Report report) {
+void Run::refuse(TestId id, AttemptReport report) {
   const bool failed = is_failure(report.outcome);
   ledger_.close(tests_[id].record, {std::move(report), 0, Instant()}, false);
   finish(id, !failed);
@@ -601,8 +603,8 @@ Duration Run::expected_left(Instant now) const {
   return left;
 }
 
-std::vector<Running> Run::running() const {
-  std::vector<Running> all;
+std::vector<RunningTest> Run::running() const {
+  std::vector<RunningTest> all;
   for (const auto& [id, state] : processes_) {
     if (state.current) {
       all.push_back(
@@ -614,7 +616,7 @@ std::vector<Running> Run::running() const {
     }
   }
   std::sort(all.begin(), all.end(),
-            [](const Running& a, const Running& b) { return a.slot < b.slot; });
+            [](const RunningTest& a, const RunningTest& b) { return a.slot < b.slot; });
   return all;
 }
 

@@ -30,7 +30,7 @@
 namespace quorate::runner {
 
 // A pytest file, or some of its tests.
-struct FilePart {
+struct FileShard {
   std::string file;
   std::vector<std::string> names;  // empty: all
   bool without_names = false;      // run all tests except `names`
@@ -45,7 +45,7 @@ struct RunOptions {
   size_t failures_max = 0;    // stop after this many failures; zero: never
   Command pytest;             // the command that starts a pytest worker
   bool keeps_output = false;  // keep the output of passed tests too
-  Families families = Families::kDivided;
+  FamilySplitting families = FamilySplitting::kDivided;
 };
 
 class Run final : public Progress {
@@ -57,7 +57,7 @@ class Run final : public Progress {
   void add_program(const std::string& family, Command program);
   void add_test(Test test);
   // Adds a pytest file. Files may also be added after the run has started.
-  void add_file(FilePart part);
+  void add_file(FileShard part);
   // Reruns pytest tests whose process was lost before its session ended, so that their results are
   // unconfirmed. A result changes only if the rerun fails.
   void repeat_tests(const std::vector<std::string>& names);
@@ -65,7 +65,7 @@ class Run final : public Progress {
   // end of the run just because there is nothing to do yet.
   void expect_files(bool expects) { expects_files_ = expects; }
   // Adds a result that belongs to no planned test, such as a directory that pytest cannot collect.
-  void add_result(const std::string& name, Report report);
+  void add_result(const std::string& name, AttemptReport report);
   // Fails if the tests have a dependency cycle.
   [[nodiscard]] Status begin();
 
@@ -88,8 +88,8 @@ class Run final : public Progress {
   [[nodiscard]] size_t failures_max() const { return options_.failures_max; }
   [[nodiscard]] bool has_retries() const { return options_.retries > 0; }
   [[nodiscard]] std::vector<RecordId> drain_updates() { return ledger_.drain_updates(); }
-  [[nodiscard]] const Ledger& ledger() const override { return ledger_; }
-  [[nodiscard]] std::vector<Running> running() const override;
+  [[nodiscard]] const TestLedger& ledger() const override { return ledger_; }
+  [[nodiscard]] std::vector<RunningTest> running() const override;
   // Returns the expected number of tests, or zero if it is unknown. It is unknown if the run
   // includes a suite (a command such as `go test`), or a pytest file that has never run before.
   [[nodiscard]] size_t planned() const override;
@@ -104,7 +104,7 @@ class Run final : public Progress {
   void record_rest();
 
   // Returns the IDs of exited processes whose background children are no longer needed, such as a
-  // server that a fixture started. The caller kills those children with Machine::release().
+  // server that a fixture started. The caller kills those children with ProcessPool::release().
   [[nodiscard]] std::vector<uint32_t> take_released() { return std::exchange(released_, {}); }
 
  private:
@@ -113,7 +113,7 @@ class Run final : public Progress {
     Test test;
     // The test's record in the ledger. Unused for a suite or a pytest file, which has many records.
     RecordId record = 0;
-    FilePart part;  // only for a suite or a file
+    FileShard part;  // only for a suite or a file
     bool is_over = false;
     bool is_repeated = false;  // this entry runs some tests of a pytest file again
     // True if the test's process has died once from an unexplained SIGKILL. The signal may have
@@ -133,7 +133,7 @@ class Run final : public Progress {
     // process.tests[i]. A pytest file, however, is one element of process.tests with many records.
     std::vector<RecordId> records;
     std::map<std::string, RecordId, std::less<>> by_name;
-    std::map<RecordId, Report> reports;
+    std::map<RecordId, AttemptReport> reports;
     std::optional<RecordId> current;
     Instant began;
     Instant current_began;
@@ -164,14 +164,15 @@ class Run final : public Progress {
   void close_in_suite(ProcessState& state);
   void repeat_in_file(TestId test, std::vector<std::string> names, bool was_killed);
   [[nodiscard]] bool deserves_another_run(const ProcessState& state, TestId id, const Event& event);
-  void close_test(const ProcessState& state, TestId id, Report report, Instant now);
-  void close_in_file(const ProcessState& state, RecordId record_id, Report report, Instant now);
+  void close_test(const ProcessState& state, TestId id, AttemptReport report, Instant now);
+  void close_in_file(const ProcessState& state, RecordId record_id, AttemptReport report,
+                     Instant now);
   void finish(TestId id, bool succeeded);
-  void refuse(TestId id, Report report);
+  void refuse(TestId id, AttemptReport report);
 
   const RunOptions options_;
   Schedule schedule_;
-  Ledger ledger_;
+  TestLedger ledger_;
   std::map<std::string, Command> programs_;
   std::vector<TestState> tests_;                           // by TestId
   std::map<std::string, RecordId, std::less<>> in_files_;  // records of pytest tests, by name

@@ -9,15 +9,15 @@
 namespace quorate::runner {
 namespace {
 
-Report report(Outcome outcome) {
-  Report made;
+AttemptReport report(Outcome outcome) {
+  AttemptReport made;
   made.outcome = outcome;
   made.duration = Duration::millis(1);
   return made;
 }
 
-Ending exited(int code, int signal = 0) {
-  Ending made;
+ProcessExit exited(int code, int signal = 0) {
+  ProcessExit made;
   made.exit_code = code;
   made.signal = signal;
   return made;
@@ -31,9 +31,9 @@ class Player {
   // The outcome of each test as a function of the attempt number. Tests without an entry pass.
   std::map<std::string, std::function<Outcome(int)>> tests;
   // Tests during which their process dies, and how it dies.
-  std::map<std::string, Ending> crashes;
+  std::map<std::string, ProcessExit> crashes;
   // How a process exits after it has run all its tests.
-  Ending end = exited(0);
+  ProcessExit end = exited(0);
   std::vector<std::string> log;  // the tests of each process
 
   void run_all() {
@@ -55,7 +55,7 @@ class Player {
       run_.handle({Event::Type::kStarted, process.id, now_, name});
       const auto crash = crashes.find(name);
       if (crash != crashes.end()) {
-        const Ending ending = crash->second;
+        const ProcessExit ending = crash->second;
         if (ending.signal == 9) {
           crashes.erase(crash);  // a SIGKILL from a user or the kernel happens only once
         }
@@ -96,7 +96,7 @@ void add_program(runner::Run& run, const std::vector<std::string>& names, bool f
 
 std::string verdicts(const runner::Run& run) {
   std::string all;
-  for (const Record& record : run.ledger().records()) {
+  for (const LedgerRecord& record : run.ledger().records()) {
     all += all.empty() ? "" : ", ";
     all += record.name + " " +
            (!record.is_done     ? "not run"
@@ -235,7 +235,7 @@ TEST(run, an_interrupt_leaves_no_failures) {
 
 // ---- pytest files -------------------------------------------------------------------------------
 
-FilePart file(const std::string& name) { return {name, {}, false, {}, 0, {}}; }
+FileShard file(const std::string& name) { return {name, {}, false, {}, 0, {}}; }
 
 TEST(run, the_rest_of_a_file_runs_again_after_a_crash) {
   runner::Run run({1, 0, 0, {}}, {});

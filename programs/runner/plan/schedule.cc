@@ -24,7 +24,7 @@ constexpr size_t kUnknownMax = 64;
 
 }  // namespace
 
-Schedule::Schedule(uint32_t slots, Resources resources, Families families)
+Schedule::Schedule(uint32_t slots, Resources resources, FamilySplitting families)
     : slots_(std::max(slots, 1U)), families_(families), resources_(std::move(resources)) {}
 
 TestId Schedule::add(const Test& test) {
@@ -68,7 +68,7 @@ std::optional<TestId> Schedule::find_cycle() const {
   }
   size_t ended = 0;
   for (; ended < free.size(); ++ended) {
-    for (const Follower& follower : followers_[free[ended]]) {
+    for (const Dependent& follower : followers_[free[ended]]) {
       if (--open[follower.id] == 0) {
         free.push_back(follower.id);
       }
@@ -81,7 +81,7 @@ std::optional<TestId> Schedule::find_cycle() const {
   return static_cast<TestId>(stuck - open.begin());
 }
 
-Schedule::Rank Schedule::rank_of(TestId id) const {
+Schedule::SortKey Schedule::rank_of(TestId id) const {
   const int64_t nanos = entries_[id].expected.nanos();
   return {nanos > 0, -nanos, id};
 }
@@ -100,7 +100,7 @@ bool Schedule::may_start(const Entry& entry) const {
 }
 
 std::optional<Process> Schedule::next_process() {
-  for (const Rank& rank : ready_) {
+  for (const SortKey& rank : ready_) {
     if (used_slots_ == slots_ || serial_runs_) {
       break;
     }
@@ -153,7 +153,7 @@ void Schedule::fill(Process& process) {
   const Duration max =
       std::clamp(expected_left_ / (kShares * slots_), kProcessLeast, kProcessTimeMax);
   const size_t unknown_max = std::clamp<size_t>(waiting_ / (kShares * slots_), 1, kUnknownMax);
-  const bool is_whole = families_ == Families::kWhole;
+  const bool is_whole = families_ == FamilySplitting::kWhole;
   Duration length = model.expected;
   size_t unknown = model.expected == Duration() ? 1 : 0;
   const auto fits = [&](TestId id) {
@@ -222,7 +222,7 @@ void Schedule::finish(TestId id, bool succeeded) {
     release(id);
   }
   entries_[id].state = State::kEnded;
-  for (const Follower& follower : followers_[id]) {
+  for (const Dependent& follower : followers_[id]) {
     Entry& entry = entries_[follower.id];
     entry.is_blocked = entry.is_blocked || (follower.needs_success && !succeeded);
     if (--entry.open > 0) {

@@ -24,7 +24,7 @@
 
 namespace quorate::runner {
 
-enum class Families : uint8_t {
+enum class FamilySplitting : uint8_t {
   // The tests of one GoogleTest program (a "family") are split over several short-lived processes,
   // so that they can run in parallel.
   kDivided,
@@ -35,7 +35,8 @@ enum class Families : uint8_t {
 
 class Schedule {
  public:
-  Schedule(uint32_t slots, Resources resources, Families families = Families::kDivided);
+  Schedule(uint32_t slots, Resources resources,
+           FamilySplitting families = FamilySplitting::kDivided);
 
   TestId add(const Test& test);
   // If there is a dependency cycle, returns a test that can never start because of the cycle.
@@ -85,18 +86,18 @@ class Schedule {
     std::vector<GroupAllocation> resources;
   };
   // Sort key: tests with an unknown duration first, then the longest.
-  struct Rank {
+  struct SortKey {
     bool is_known;
     int64_t negative_nanos;
     TestId id;
-    auto operator<=>(const Rank&) const = default;
+    auto operator<=>(const SortKey&) const = default;
   };
-  struct Follower {
+  struct Dependent {
     TestId id;
     bool needs_success;
   };
 
-  [[nodiscard]] Rank rank_of(TestId id) const;
+  [[nodiscard]] SortKey rank_of(TestId id) const;
   [[nodiscard]] bool may_start(const Entry& entry) const;
   void make_ready(TestId id);
   void start(TestId id);
@@ -105,13 +106,13 @@ class Schedule {
   void link(TestId id, const std::vector<TestId>& others, bool needs_success);
 
   const uint32_t slots_;
-  const Families families_;
+  const FamilySplitting families_;
   Resources resources_;
   std::deque<Entry> entries_;
   // For each test, the tests that depend on it. This may be longer than entries_, because a test
   // may depend on one that is added later.
-  std::vector<std::vector<Follower>> followers_;
-  std::set<Rank> ready_;
+  std::vector<std::vector<Dependent>> followers_;
+  std::set<SortKey> ready_;
   std::set<std::string> locks_;
   std::deque<TestId> blocked_;
   uint32_t used_slots_ = 0;

@@ -37,7 +37,7 @@ std::string_view word_of(Outcome outcome) {
 }
 
 // Returns the location and the message of a failure, such as "test_a.py:12: assert 1 == 2".
-std::string reason_of(const Report& report) {
+std::string reason_of(const AttemptReport& report) {
   std::string text = report.place;
   if (!text.empty() && !report.message.empty()) {
     text += ": ";
@@ -69,23 +69,23 @@ std::string files_in_words(const Progress& run) {
 
 }  // namespace
 
-void Screen::resize(size_t width, size_t height) {
+void ScreenFormatter::resize(size_t width, size_t height) {
   tty_.width = width;
   tty_.height = height;
 }
 
-std::string Screen::paint(std::string_view text, Colour colour) const {
+std::string ScreenFormatter::paint(std::string_view text, Colour colour) const {
   if (!tty_.has_colours) {
     return std::string(text);
   }
   return "\x1b[" + std::to_string(static_cast<int>(colour)) + "m" + std::string(text) + "\x1b[0m";
 }
 
-std::string Screen::label(std::string_view word, Colour colour) const {
+std::string ScreenFormatter::label(std::string_view word, Colour colour) const {
   return paint(word, colour) + std::string(kLabelWidth - word.size(), ' ');
 }
 
-std::string Screen::opening() const {
+std::string ScreenFormatter::opening() const {
   std::string text = tty_.is_terminal ? "" : "quorate: ";
   if (run_.planned() == 0) {
     text += files_in_words(run_);
@@ -102,7 +102,7 @@ std::string Screen::opening() const {
   return text + (expected == Duration() ? "" : ", about " + in_words(expected)) + "\n";
 }
 
-std::string Screen::reason_of_flaky(const Record& record) const {
+std::string ScreenFormatter::reason_of_flaky(const LedgerRecord& record) const {
   const Attempt& first = record.attempts.front();
   const std::string reason = reason_of(first.report);
   std::string text;
@@ -114,7 +114,7 @@ std::string Screen::reason_of_flaky(const Record& record) const {
   return text + (reason.empty() ? "" : "; before: " + reason);
 }
 
-std::string Screen::lost(const std::string& worker, size_t tests) const {
+std::string ScreenFormatter::lost(const std::string& worker, size_t tests) const {
   const std::string text =
       plain_text(worker) + " does not respond. " +
       (tests == 1 ? "Its test runs" : "Its " + in_words(tests) + " tests run") + " elsewhere.\n";
@@ -124,9 +124,9 @@ std::string Screen::lost(const std::string& worker, size_t tests) const {
   return "LOST " + text;
 }
 
-std::string Screen::update_text(RecordId test) const {
-  const Record& record = run_.ledger().records()[test];
-  const Report& report =
+std::string ScreenFormatter::update_text(RecordId test) const {
+  const LedgerRecord& record = run_.ledger().records()[test];
+  const AttemptReport& report =
       record.is_flaky() ? record.attempts.front().report : record.attempts.back().report;
   const std::string_view word = record.is_flaky() ? "FLAKY" : word_of(report.outcome);
   const Colour colour = record.is_flaky() ? Colour::kYellow : Colour::kRed;
@@ -160,7 +160,7 @@ std::string Screen::update_text(RecordId test) const {
   return text;
 }
 
-std::string Screen::time_left(Instant now) const {
+std::string ScreenFormatter::time_left(Instant now) const {
   const Duration left = run_.expected_left(now) / std::max(run_.slots(), 1U);
   if (run_.expected() == Duration() || left < kShortest) {
     return "";
@@ -170,7 +170,7 @@ std::string Screen::time_left(Instant now) const {
 
 // Returns the progress bar. Progress is measured in expected running time if durations from earlier
 // runs are known, and otherwise by the number of finished tests or files.
-std::string Screen::bar(Instant now) const {
+std::string ScreenFormatter::bar(Instant now) const {
   const size_t width = tty_.width < kNarrow ? kNarrowBarWidth : kBarWidth;
   const int64_t expected = run_.expected().nanos();
   size_t filled = 0;
@@ -194,7 +194,7 @@ std::string Screen::bar(Instant now) const {
   return paint(full, Colour::kGreen) + paint(rest, Colour::kGrey);
 }
 
-std::string Screen::running_line(const Running& running, Instant now) const {
+std::string ScreenFormatter::running_line(const RunningTest& running, Instant now) const {
   const Duration passed = now - running.started;
   const size_t width = std::min(tty_.width, kWidthMax);
   const std::string slot = padded_left(std::to_string(running.slot + 1), 3) + "  ";
@@ -208,11 +208,11 @@ std::string Screen::running_line(const Running& running, Instant now) const {
 }
 
 // Returns one line for each of up to `max` workers, with its load and its longest-running test.
-std::string Screen::worker_lines(Instant now, size_t max) const {
-  std::map<std::string, const Running*> longest;
-  const std::vector<Running> all = run_.running();
-  for (const Running& each : all) {
-    const Running*& known = longest[each.worker];
+std::string ScreenFormatter::worker_lines(Instant now, size_t max) const {
+  std::map<std::string, const RunningTest*> longest;
+  const std::vector<RunningTest> all = run_.running();
+  for (const RunningTest& each : all) {
+    const RunningTest*& known = longest[each.worker];
     if (known == nullptr || each.started < known->started) {
       known = &each;
     }
@@ -249,8 +249,8 @@ std::string Screen::worker_lines(Instant now, size_t max) const {
   return text;
 }
 
-std::string Screen::area(Instant now) const {
-  const Ledger& ledger = run_.ledger();
+std::string ScreenFormatter::area(Instant now) const {
+  const TestLedger& ledger = run_.ledger();
   const bool is_narrow = tty_.width < kNarrow;
   const std::string gap = is_narrow ? "  " : ", ";
   std::string text = bar(now) + "  ";
@@ -274,21 +274,21 @@ std::string Screen::area(Instant now) const {
   if (!run_.workers().empty()) {
     return text + worker_lines(now, std::min(kWorkersMax, room));
   }
-  std::vector<Running> running = run_.running();
+  std::vector<RunningTest> running = run_.running();
   const size_t max = std::min(kRunningMax, room);
   if (running.size() > max) {  // not all fit, so show the tests that have been running longest
     std::sort(running.begin(), running.end(),
-              [](const Running& a, const Running& b) { return a.started < b.started; });
+              [](const RunningTest& a, const RunningTest& b) { return a.started < b.started; });
     running.resize(max);
   }
-  for (const Running& each : running) {
+  for (const RunningTest& each : running) {
     text += "\n" + running_line(each, now);
   }
   return text;
 }
 
-std::string Screen::progress(Instant now) const {
-  const Ledger& ledger = run_.ledger();
+std::string ScreenFormatter::progress(Instant now) const {
+  const TestLedger& ledger = run_.ledger();
   std::string text = "quorate: after " + in_words(now - began_) + ": " + in_words(ledger.done()) +
                      (run_.planned() == 0 ? "" : " of " + in_words(run_.planned())) + " done";
   if (ledger.failures() > 0) {
@@ -298,10 +298,10 @@ std::string Screen::progress(Instant now) const {
   return text + (left.empty() ? "" : ", about " + left) + "\n";
 }
 
-std::string counts_in_words(const Ledger& ledger) {
-  const size_t flaky =
-      static_cast<size_t>(std::count_if(ledger.records().begin(), ledger.records().end(),
-                                        [](const Record& record) { return record.is_flaky(); }));
+std::string counts_in_words(const TestLedger& ledger) {
+  const size_t flaky = static_cast<size_t>(
+      std::count_if(ledger.records().begin(), ledger.records().end(),
+                    [](const LedgerRecord& record) { return record.is_flaky(); }));
   const size_t expected = ledger.count(Outcome::kExpectedFailure);
   const size_t unexpected = ledger.count(Outcome::kUnexpectedPass);
   const std::pair<size_t, std::string> parts[] = {
@@ -323,10 +323,10 @@ std::string counts_in_words(const Ledger& ledger) {
   return text.empty() ? "no test ran" : text;
 }
 
-std::string Screen::failures() const {
+std::string ScreenFormatter::failures() const {
   std::string text;
   size_t shown = 0;
-  for (const Record& record : run_.ledger().records()) {
+  for (const LedgerRecord& record : run_.ledger().records()) {
     if (!record.has_failed() || ++shown > kListedFailuresMax) {
       continue;
     }
@@ -342,9 +342,9 @@ std::string Screen::failures() const {
   return text;
 }
 
-std::string Screen::flaky() const {
+std::string ScreenFormatter::flaky() const {
   std::string text;
-  for (const Record& record : run_.ledger().records()) {
+  for (const LedgerRecord& record : run_.ledger().records()) {
     if (record.is_flaky()) {
       text += label("flaky", Colour::kYellow) + plain_text(record.name) + "\n";
     }
@@ -352,9 +352,9 @@ std::string Screen::flaky() const {
   return text;
 }
 
-std::string Screen::slowest() const {
-  const Record* slowest = nullptr;
-  for (const Record& record : run_.ledger().records()) {
+std::string ScreenFormatter::slowest() const {
+  const LedgerRecord* slowest = nullptr;
+  for (const LedgerRecord& record : run_.ledger().records()) {
     const bool counts = record.is_done && (slowest == nullptr ||
                                            record.report().duration > slowest->report().duration);
     if (counts) {
@@ -368,8 +368,8 @@ std::string Screen::slowest() const {
          plain_text(slowest->name) + "\n";
 }
 
-std::string Screen::summary(Instant now) const {
-  const Ledger& ledger = run_.ledger();
+std::string ScreenFormatter::summary(Instant now) const {
+  const TestLedger& ledger = run_.ledger();
   const bool is_whole = run_.is_complete();
   std::string first = counts_in_words(ledger) + ", in " + in_words(now - began_);
   if (!is_whole) {

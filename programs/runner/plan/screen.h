@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Screen: formats the terminal output of a run. It only returns text and does no I/O.
+// ScreenFormatter: formats the terminal output of a run. It only returns text and does no I/O.
 //
 // Passed tests print nothing. Failures are printed as they happen. Below them is a status area that
 // is redrawn in place, with a progress bar and the running tests. Without a terminal there is no
@@ -21,11 +21,11 @@ struct TerminalInfo {
 };
 
 // Returns a text such as "1 failed, 1,376 passed, 8 skipped".
-[[nodiscard]] std::string counts_in_words(const Ledger& ledger);
+[[nodiscard]] std::string counts_in_words(const TestLedger& ledger);
 
-class Screen {
+class ScreenFormatter {
  public:
-  Screen(const Progress& run, TerminalInfo info, Instant began)
+  ScreenFormatter(const Progress& run, TerminalInfo info, Instant began)
       : run_(run), tty_(info), began_(began) {}
 
   void resize(size_t width, size_t height);
@@ -47,9 +47,9 @@ class Screen {
   [[nodiscard]] std::string paint(std::string_view text, Colour colour) const;
   [[nodiscard]] std::string label(std::string_view word, Colour colour) const;
   [[nodiscard]] std::string bar(Instant now) const;
-  [[nodiscard]] std::string running_line(const Running& running, Instant now) const;
+  [[nodiscard]] std::string running_line(const RunningTest& running, Instant now) const;
   [[nodiscard]] std::string worker_lines(Instant now, size_t max) const;
-  [[nodiscard]] std::string reason_of_flaky(const Record& record) const;
+  [[nodiscard]] std::string reason_of_flaky(const LedgerRecord& record) const;
   [[nodiscard]] std::string time_left(Instant now) const;
   [[nodiscard]] std::string failures() const;
   [[nodiscard]] std::string flaky() const;

@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Test describes a test to run, and Report holds the result of one attempt to run it. The processes
-// that execute tests are described in process.h.
+// Test describes a test to run, and AttemptReport holds the result of one attempt to run it. The
+// processes that execute tests are described in process.h.
 //
-// These types are shared by the planner, the Machine and the reports. They do not depend on how a
-// process is started or where a result is shown.
+// These types are shared by the planner, the ProcessPool and the reports. They do not depend on how
+// a process is started or where a result is shown.
 #pragma once
 
 #include <cstdint>
@@ -34,7 +34,7 @@ inline constexpr size_t kOutcomes = 8;
 [[nodiscard]] std::string_view name_of(Outcome outcome);
 
 // The CTest properties that determine the verdict when a process exits.
-struct Rules {
+struct VerdictRules {
   bool will_fail = false;
   int skip_code = -1;             // negative: none
   std::vector<std::string> pass;  // regular expressions over the output, in CMake's dialect
@@ -45,7 +45,7 @@ struct Rules {
   std::vector<std::string> limit_starts;
   Duration limit_after_start;
 
-  bool operator==(const Rules&) const = default;
+  bool operator==(const VerdictRules&) const = default;
 };
 
 // How a process is started and judged.
@@ -58,7 +58,7 @@ struct Command {
   std::vector<std::string> required_files;
   std::string input;    // contents of its standard input
   Duration time_limit;  // zero: none
-  Rules rules;
+  VerdictRules rules;
   // The name of an Adapter, such as "go", or empty. A command with an adapter is called a suite: it
   // runs many tests, and the adapter extracts their results from its output or report files.
   std::string adapter;
@@ -97,7 +97,7 @@ struct Test {
 };
 
 // The result of one attempt to run a test.
-struct Report {
+struct AttemptReport {
   Outcome outcome = Outcome::kPassed;
   Duration duration;
   std::string message;  // one line: why it failed or was skipped
@@ -108,8 +108,8 @@ struct Report {
   uint32_t code = 0;    // exit code of a command, or 128 + the signal number
 };
 
-[[nodiscard]] inline Report failure(std::string message) {
-  Report report;
+[[nodiscard]] inline AttemptReport failure(std::string message) {
+  AttemptReport report;
   report.outcome = Outcome::kFailed;
   report.message = std::move(message);
   return report;

@@ -11,8 +11,8 @@ std::string batch_of(const std::string& attempt) {
   return attempt.substr(0, first) + attempt.substr(last);
 }
 
-TaskPosition Tracker::add_task(const std::vector<std::string>& tests, Duration expected,
-                               std::string file) {
+TaskPosition RemoteRunTracker::add_task(const std::vector<std::string>& tests, Duration expected,
+                                        std::string file) {
   Task& task = tasks_.emplace_back();
   task.file = tests.empty() ? std::move(file) : "";
   has_unknown_tests_ = has_unknown_tests_ || tests.empty();
@@ -29,16 +29,16 @@ TaskPosition Tracker::add_task(const std::vector<std::string>& tests, Duration e
   return static_cast<TaskPosition>(tasks_.size());
 }
 
-TaskPosition Tracker::add_repetition() {
+TaskPosition RemoteRunTracker::add_repetition() {
   tasks_.emplace_back().is_repetition = true;
   return static_cast<TaskPosition>(tasks_.size());
 }
 
-void Tracker::add_result(const std::string& name, Report report) {
+void RemoteRunTracker::add_result(const std::string& name, AttemptReport report) {
   ledger_.close(ledger_.add(name), {std::move(report), 0, Instant()}, false);
 }
 
-void Tracker::record_rest(const std::vector<std::string>& unlisted) {
+void RemoteRunTracker::record_rest(const std::vector<std::string>& unlisted) {
   for (const Task& task : tasks_) {
     if (!task.file.empty()) {
       (void)test_named(task.file);
@@ -49,7 +49,7 @@ void Tracker::record_rest(const std::vector<std::string>& unlisted) {
   }
 }
 
-void Tracker::record_progress(const std::vector<TaskUpdate>& updates, Instant now) {
+void RemoteRunTracker::record_progress(const std::vector<TaskUpdate>& updates, Instant now) {
   // A short task may finish before we see it start, so its start time must be estimated. The tasks
   // of a batch run sequentially, so the batch began no later than `now` minus the sum of their
   // durations. Compute that sum for each batch.
@@ -77,7 +77,7 @@ void Tracker::record_progress(const std::vector<TaskUpdate>& updates, Instant no
   }
 }
 
-void Tracker::begin(Task& task, const TaskUpdate& update, Instant at) {
+void RemoteRunTracker::begin(Task& task, const TaskUpdate& update, Instant at) {
   const std::string token = batch_of(update.attempt);
   if (task.token == token) {
     return;
@@ -91,7 +91,7 @@ void Tracker::begin(Task& task, const TaskUpdate& update, Instant at) {
   task.token = token;
 }
 
-void Tracker::stop(Task& task, TaskPosition position) {
+void RemoteRunTracker::stop(Task& task, TaskPosition position) {
   const auto found = batches_.find(std::exchange(task.token, {}));
   if (found != batches_.end()) {
     if (!task.has_ended) {
@@ -104,7 +104,7 @@ void Tracker::stop(Task& task, TaskPosition position) {
   }
 }
 
-uint32_t Tracker::free_slot(const std::string& worker) const {
+uint32_t RemoteRunTracker::free_slot(const std::string& worker) const {
   std::vector<bool> used(batches_.size() + 1);
   for (const auto& [token, batch] : batches_) {
     if (batch.worker == worker && !batch.tasks.empty() && batch.slot < used.size()) {
@@ -114,7 +114,7 @@ uint32_t Tracker::free_slot(const std::string& worker) const {
   return static_cast<uint32_t>(std::find(used.begin(), used.end(), false) - used.begin());
 }
 
-RecordId Tracker::test_named(const std::string& name) {
+RecordId RemoteRunTracker::test_named(const std::string& name) {
   const auto [known, is_new] = names_.try_emplace(name, 0);
   if (is_new) {
     known->second = ledger_.add(name);
@@ -122,7 +122,7 @@ RecordId Tracker::test_named(const std::string& name) {
   return known->second;
 }
 
-void Tracker::end(Task& task, const TaskUpdate& update, Instant now) {
+void RemoteRunTracker::end(Task& task, const TaskUpdate& update, Instant now) {
   task.has_ended = true;
   ++ended_;
   expected_left_ = expected_left_ - task.expected;
@@ -159,13 +159,13 @@ void Tracker::end(Task& task, const TaskUpdate& update, Instant now) {
   }
 }
 
-void Tracker::end_repetition(const TaskUpdate& update) {
+void RemoteRunTracker::end_repetition(const TaskUpdate& update) {
   if (!update.report || !is_failure(update.report->outcome)) {
     return;
   }
   const auto failed = std::find_if(update.records.begin(), update.records.end(),
-                                   [](const Record& record) { return record.has_failed(); });
-  Report report = *update.report;
+                                   [](const LedgerRecord& record) { return record.has_failed(); });
+  AttemptReport report = *update.report;
   if (failed != update.records.end()) {
     report.output = failed->report().output;
   } else if (update.has_records) {
@@ -179,10 +179,11 @@ void Tracker::end_repetition(const TaskUpdate& update) {
 // parametrized pytest test can have different names on the client and the worker, as in
 // "test_a[12:00:01]" and "test_a[12:00:05]". An unknown name is therefore matched to the next test
 // that has the same function name and no result yet.
-std::vector<RecordId> Tracker::match(const Task& task, const std::vector<Record>& records) {
+std::vector<RecordId> RemoteRunTracker::match(const Task& task,
+                                              const std::vector<LedgerRecord>& records) {
   const auto function_of = [](const std::string& name) { return name.substr(0, name.find('[')); };
   std::set<std::string_view> reported;
-  for (const Record& record : records) {
+  for (const LedgerRecord& record : records) {
     reported.insert(record.name);
   }
   std::multimap<std::string, RecordId> missing;
@@ -193,7 +194,7 @@ std::vector<RecordId> Tracker::match(const Task& task, const std::vector<Record>
     }
   }
   std::vector<RecordId> tests;
-  for (const Record& record : records) {
+  for (const LedgerRecord& record : records) {
     const auto [first, end] = missing.equal_range(function_of(record.name));
     const bool is_renamed = first != end && !names_.contains(record.name);
     tests.push_back(is_renamed ? first->second : test_named(record.name));
@@ -206,10 +207,11 @@ std::vector<RecordId> Tracker::match(const Task& task, const std::vector<Record>
 
 // Records the result of each test of a task that ran several tests. The worker reports start times
 // relative to the start of the task; this function converts them to the client's clock.
-void Tracker::close_records(const Task& task, const TaskUpdate& update, const Batch& batch) {
+void RemoteRunTracker::close_records(const Task& task, const TaskUpdate& update,
+                                     const Batch& batch) {
   const std::vector<RecordId> tests = match(task, update.records);
   for (size_t number = 0; number < tests.size(); ++number) {
-    const Record& record = update.records[number];
+    const LedgerRecord& record = update.records[number];
     const RecordId test = tests[number];
     if (ledger_.records()[test].is_done || !record.is_done) {
       continue;
@@ -232,12 +234,12 @@ void Tracker::close_records(const Task& task, const TaskUpdate& update, const Ba
   }
   for (const RecordId test : task.tests) {
     if (!ledger_.records()[test].is_done) {
-      Report report;
+      AttemptReport report;
       report.outcome = Outcome::kFailed;
       report.message = "the worker reported no result for this test";
       // If the worker has a result for the test's whole file, use that as the explanation. For
       // example, pytest.importorskip() skips the file if the worker lacks a package.
-      for (const Record& file : update.records) {
+      for (const LedgerRecord& file : update.records) {
         if (file.is_done && ledger_.records()[test].name.starts_with(file.name + "::")) {
           report.message =
               "pytest on the worker could not collect this test's file: " + file.report().message;
@@ -248,8 +250,8 @@ void Tracker::close_records(const Task& task, const TaskUpdate& update, const Ba
   }
 }
 
-std::vector<std::pair<std::string, size_t>> Tracker::take_workers(std::vector<WorkerState> workers,
-                                                                  Instant now) {
+std::vector<std::pair<std::string, size_t>> RemoteRunTracker::take_workers(
+    std::vector<WorkerState> workers, Instant now) {
   std::map<std::string, size_t> tests = std::exchange(left_, {});
   for (const auto& [token, batch] : batches_) {
     tests[batch.worker] += batch.tasks.size();
@@ -278,7 +280,7 @@ std::vector<std::pair<std::string, size_t>> Tracker::take_workers(std::vector<Wo
   return lost;
 }
 
-uint32_t Tracker::slots() const {
+uint32_t RemoteRunTracker::slots() const {
   uint32_t slots = 0;
   for (const WorkerState& worker : workers_) {
     slots += worker.slots;
@@ -287,8 +289,8 @@ uint32_t Tracker::slots() const {
 }
 
 // The tasks of a batch run one after another, so only its first unfinished task is listed.
-std::vector<Running> Tracker::running() const {
-  std::vector<Running> all;
+std::vector<RunningTest> RemoteRunTracker::running() const {
+  std::vector<RunningTest> all;
   for (const auto& [token, batch] : batches_) {
     const Task& task = tasks_[*batch.tasks.begin() - 1];
     const std::string& name =
@@ -300,14 +302,14 @@ std::vector<Running> Tracker::running() const {
   return all;
 }
 
-Duration Tracker::expected() const {
+Duration RemoteRunTracker::expected() const {
   if (tasks_without_time_ * 2 > tasks_.size()) {
     return Duration();
   }
   return expected_;
 }
 
-Duration Tracker::expected_left(Instant now) const {
+Duration RemoteRunTracker::expected_left(Instant now) const {
   Duration left = expected_left_;
   for (const auto& [token, batch] : batches_) {
     const Duration expected = tasks_[*batch.tasks.begin() - 1].expected;

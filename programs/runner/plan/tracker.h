@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tracker: the client's view of a run that a cluster executes.
+// RemoteRunTracker: the client's view of a run that a cluster executes.
 //
 // The cluster schedules the tasks and reports their state changes, from which the tracker derives
 // the result of each test. Most tasks are a single test. If a task contains several tests, the
@@ -39,18 +39,18 @@ struct TaskUpdate {
   std::string worker = {};   // worker of the latest attempt
   std::string attempt = {};  // latest attempt ID: "RUN-TASK-TOKEN"
   // The final result, once the task has ended. A cancelled task has none.
-  std::optional<Report> report = {};
+  std::optional<AttemptReport> report = {};
   uint64_t output_size = 0;  // bytes written by the latest attempt
   bool is_flaky = false;     // it failed before it succeeded
   // Earlier failed attempts. Their start times are relative to the latest attempt, and so negative.
   std::vector<Attempt> failures = {};
-  std::vector<Record> records = {};  // individual results of a task with several tests
-  bool has_records = false;          // `records` is valid, even if empty
+  std::vector<LedgerRecord> records = {};  // individual results of a task with several tests
+  bool has_records = false;                // `records` is valid, even if empty
 };
 
-class Tracker final : public Progress {
+class RemoteRunTracker final : public Progress {
  public:
-  Tracker() : ledger_(UINT32_MAX) {}
+  RemoteRunTracker() : ledger_(UINT32_MAX) {}
 
   // Registers the next task of the run and returns its position. Tasks must be added in the order
   // in which they are submitted. If `tests` is empty, the worker discovers the tests of `file`.
@@ -62,7 +62,7 @@ class Tracker final : public Progress {
   TaskPosition add_repetition();
   // Adds a test that no worker has to run, because its result is known already, for example because
   // planning has rejected it.
-  void add_result(const std::string& name, Report report);
+  void add_result(const std::string& name, AttemptReport report);
   // Records that pytest has collected `done` of `files` test files. Until it has collected all of
   // them, the total number of tests is unknown.
   void set_files(size_t files, size_t done) {
@@ -83,13 +83,13 @@ class Tracker final : public Progress {
   [[nodiscard]] std::vector<RecordId> drain_updates() { return ledger_.drain_updates(); }
 
   [[nodiscard]] bool has_open_tasks() const { return ended_ < tasks_.size(); }
-  [[nodiscard]] const Ledger& ledger() const override { return ledger_; }
+  [[nodiscard]] const TestLedger& ledger() const override { return ledger_; }
   [[nodiscard]] bool is_complete() const override {
     return files_done_ == files_ && ended_ == tasks_.size() &&
            ledger_.done() == ledger_.records().size();
   }
   [[nodiscard]] uint32_t slots() const override;
-  [[nodiscard]] std::vector<Running> running() const override;
+  [[nodiscard]] std::vector<RunningTest> running() const override;
   [[nodiscard]] std::vector<WorkerState> workers() const override { return workers_; }
   [[nodiscard]] size_t planned() const override {
     if (files_done_ != files_ || has_suites()) {
@@ -125,11 +125,12 @@ class Tracker final : public Progress {
   void end(Task& task, const TaskUpdate& update, Instant now);
   void end_repetition(const TaskUpdate& update);
   void close_records(const Task& task, const TaskUpdate& update, const Batch& batch);
-  [[nodiscard]] std::vector<RecordId> match(const Task& task, const std::vector<Record>& records);
+  [[nodiscard]] std::vector<RecordId> match(const Task& task,
+                                            const std::vector<LedgerRecord>& records);
   [[nodiscard]] RecordId test_named(const std::string& name);
   [[nodiscard]] uint32_t free_slot(const std::string& worker) const;
 
-  Ledger ledger_;
+  TestLedger ledger_;
   std::vector<Task> tasks_;  // indexed by position - 1
   size_t ended_ = 0;
   std::map<std::string, Batch> batches_;   // by batch_of(); only batches with running tasks

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of how Tracker follows a run on a cluster from its events.
+// Tests of how RemoteRunTracker follows a run on a cluster from its events.
 #include "programs/runner/plan/tracker.h"
 
 #include <gtest/gtest.h>
@@ -39,7 +39,7 @@ std::vector<WorkerState> workers(const std::vector<std::string>& names) {
 }
 
 TEST(tracker, tests_of_a_batch_share_a_slot_and_follow_each_other) {
-  Tracker tracker;
+  RemoteRunTracker tracker;
   for (const char* name : {"a", "b", "c", "d"}) {
     (void)tracker.add_task({name}, Duration::millis(10));
   }
@@ -66,12 +66,12 @@ TEST(tracker, tests_of_a_batch_share_a_slot_and_follow_each_other) {
 }
 
 TEST(tracker, a_stopped_run_records_the_files_that_did_not_run) {
-  Tracker tracker;
+  RemoteRunTracker tracker;
   for (const char* file : {"a.py", "b.py", "c.py"}) {
     (void)tracker.add_task({}, {}, file);
   }
   TaskUpdate whole = ended(1, "w", "7-1-50", Outcome::kPassed);
-  Record& record = whole.records.emplace_back();
+  LedgerRecord& record = whole.records.emplace_back();
   record.name = "a.py::test";
   record.is_done = true;
   record.attempts.resize(1);
@@ -80,7 +80,7 @@ TEST(tracker, a_stopped_run_records_the_files_that_did_not_run) {
   tracker.record_progress({whole, cancelled}, at(0));
   tracker.record_rest({"d.py"});
   std::string rest;
-  for (const Record& each : tracker.ledger().records()) {
+  for (const LedgerRecord& each : tracker.ledger().records()) {
     rest += each.is_done ? "" : each.name + " ";
   }
   EXPECT_EQ(rest, "b.py c.py d.py ");
@@ -88,7 +88,7 @@ TEST(tracker, a_stopped_run_records_the_files_that_did_not_run) {
 }
 
 TEST(tracker, a_result_that_is_reported_repeatedly_counts_once) {
-  Tracker tracker;
+  RemoteRunTracker tracker;
   (void)tracker.add_task({"a"}, {});
   tracker.record_progress({ended(1, "w", "7-1-50", Outcome::kPassed)}, at(0));
   tracker.record_progress(
@@ -99,7 +99,7 @@ TEST(tracker, a_result_that_is_reported_repeatedly_counts_once) {
 }
 
 TEST(tracker, a_flaky_test_keeps_the_worker_on_which_it_failed) {
-  Tracker tracker;
+  RemoteRunTracker tracker;
   (void)tracker.add_task({"a"}, {});
   TaskUpdate update = ended(1, "build-1", "7-1-60", Outcome::kPassed);
   Attempt failure;
@@ -107,14 +107,14 @@ TEST(tracker, a_flaky_test_keeps_the_worker_on_which_it_failed) {
   failure.worker = "build-3";
   update.failures = {failure};
   tracker.record_progress({update}, at(0));
-  const Record& record = tracker.ledger().records()[0];
+  const LedgerRecord& record = tracker.ledger().records()[0];
   EXPECT_TRUE(record.is_flaky());
   EXPECT_EQ(record.attempts[0].worker, "build-3");
   EXPECT_EQ(record.attempts[1].attempt, "7-1-60");
 }
 
 TEST(tracker, a_worker_is_lost_only_if_it_had_tests) {
-  Tracker tracker;
+  RemoteRunTracker tracker;
   (void)tracker.add_task({"a"}, {});
   EXPECT_TRUE(tracker.take_workers(workers({"idle", "busy"}), at(0)).empty());
   EXPECT_EQ(tracker.slots(), 8U);
@@ -130,7 +130,7 @@ TEST(tracker, a_worker_is_lost_only_if_it_had_tests) {
 }
 
 TEST(tracker, a_worker_is_reported_as_lost_even_if_its_test_was_already_reassigned) {
-  Tracker tracker;
+  RemoteRunTracker tracker;
   (void)tracker.add_task({"a"}, {});
   (void)tracker.add_task({"b"}, {});
   (void)tracker.take_workers(workers({"v", "w"}), at(0));
@@ -143,12 +143,12 @@ TEST(tracker, a_worker_is_reported_as_lost_even_if_its_test_was_already_reassign
 }
 
 TEST(tracker, a_task_may_consist_of_several_tests) {
-  Tracker tracker;
+  RemoteRunTracker tracker;
   (void)tracker.add_task({"setup", "uses it"}, {});
   (void)tracker.add_task({}, {});
   TaskUpdate group = ended(1, "w", "7-1-50", Outcome::kFailed);
   for (const char* name : {"setup", "uses it"}) {
-    Record& record = group.records.emplace_back();
+    LedgerRecord& record = group.records.emplace_back();
     record.name = name;
     record.is_done = true;
     record.attempts.resize(1);
@@ -167,7 +167,7 @@ TEST(tracker, a_task_may_consist_of_several_tests) {
 }
 
 TEST(tracker, a_cancelled_test_has_no_result) {
-  Tracker tracker;
+  RemoteRunTracker tracker;
   (void)tracker.add_task({"a"}, {});
   TaskUpdate update = runs(1, "w", "7-1-50");
   tracker.record_progress({update}, at(0));

@@ -15,7 +15,7 @@ constexpr std::array<std::string_view, 16> kSignals = {
     "",       "SIGHUP",  "SIGINT",  "SIGQUIT", "SIGILL",  "SIGTRAP", "SIGABRT", "SIGBUS",
     "SIGFPE", "SIGKILL", "SIGUSR1", "SIGSEGV", "SIGUSR2", "SIGPIPE", "SIGALRM", "SIGTERM"};
 
-bool has_failed(const Rules& rules, const Ending& ending, std::string& why) {
+bool has_failed(const VerdictRules& rules, const ProcessExit& ending, std::string& why) {
   if (ending.found_fail) {
     why = "the output matches FAIL_REGULAR_EXPRESSION";
     return true;
@@ -88,12 +88,12 @@ std::string_view name_of_signal(int number) {
   return std::string_view("unknown");
 }
 
-uint32_t code_of(const Ending& ending) {
+uint32_t code_of(const ProcessExit& ending) {
   constexpr int kBySignal = 128;
   return static_cast<uint32_t>(ending.signal == 0 ? ending.exit_code : kBySignal + ending.signal);
 }
 
-std::string describe(const Ending& ending) {
+std::string describe(const ProcessExit& ending) {
   if (ending.signal == 0) {
     return "exit code " + std::to_string(ending.exit_code);
   }
@@ -101,7 +101,7 @@ std::string describe(const Ending& ending) {
          std::string(name_of_signal(ending.signal)) + ")";
 }
 
-void judge(const Rules& rules, const Ending& ending, Report& report) {
+void judge(const VerdictRules& rules, const ProcessExit& ending, AttemptReport& report) {
   if (ending.timed_out) {
     report.outcome = Outcome::kTimedOut;
     return;
@@ -130,7 +130,7 @@ void judge(const Rules& rules, const Ending& ending, Report& report) {
   report.message = failed ? why : "it passed, but WILL_FAIL expects a failure";
 }
 
-Report report_of_crash(Report said, const Ending& ending, Duration duration) {
+AttemptReport report_of_crash(AttemptReport said, const ProcessExit& ending, Duration duration) {
   if (ending.timed_out) {
     said.outcome = Outcome::kTimedOut;
     // If `said` already has a failure, keep it: it explains why the process did not start.
@@ -200,7 +200,7 @@ size_t end_of_place(std::string_view line) {
   return std::string_view::npos;
 }
 
-void take_place(std::string_view line, size_t end, Report& report) {
+void take_place(std::string_view line, size_t end, AttemptReport& report) {
   const size_t before = line.rfind(' ', end);
   report.place = line.substr(before == std::string_view::npos ? 0 : before + 1,
                              end - (before == std::string_view::npos ? 0 : before + 1));
@@ -216,7 +216,7 @@ void append(std::string& text, std::string_view part, char separator) {
 
 }  // namespace
 
-void explain(Report& report) {
+void explain(AttemptReport& report) {
   if (!report.place.empty() || !report.detail.empty()) {
     return;
   }

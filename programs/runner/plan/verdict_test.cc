@@ -8,39 +8,39 @@ namespace {
 
 struct VerdictRow {
   const char* what;
-  Rules rules;
-  Ending ending;
+  VerdictRules rules;
+  ProcessExit ending;
   Outcome outcome;
 };
 
-Rules will_fail() {
-  Rules rules;
+VerdictRules will_fail() {
+  VerdictRules rules;
   rules.will_fail = true;
   return rules;
 }
 
-Rules with_pass(bool also_will_fail = false) {
-  Rules rules;
+VerdictRules with_pass(bool also_will_fail = false) {
+  VerdictRules rules;
   rules.pass = {"ok"};
   rules.will_fail = also_will_fail;
   return rules;
 }
 
-Rules with_skip(int code) {
-  Rules rules;
+VerdictRules with_skip(int code) {
+  VerdictRules rules;
   rules.skip_code = code;
   return rules;
 }
 
-Ending ending(int code, int signal = 0) {
-  Ending made;
+ProcessExit ending(int code, int signal = 0) {
+  ProcessExit made;
   made.exit_code = code;
   made.signal = signal;
   return made;
 }
 
-Ending found(bool pass, bool fail, bool skip, int code = 0) {
-  Ending made = ending(code);
+ProcessExit found(bool pass, bool fail, bool skip, int code = 0) {
+  ProcessExit made = ending(code);
   made.found_pass = pass;
   made.found_fail = fail;
   made.found_skip = skip;
@@ -48,7 +48,7 @@ Ending found(bool pass, bool fail, bool skip, int code = 0) {
 }
 
 TEST(verdict, pass_and_fail_rules_have_the_same_precedence_as_in_ctest) {
-  Ending late = ending(0);
+  ProcessExit late = ending(0);
   late.timed_out = true;
   const VerdictRow rows[] = {
       {"plain success", {}, ending(0), Outcome::kPassed},
@@ -70,7 +70,7 @@ TEST(verdict, pass_and_fail_rules_have_the_same_precedence_as_in_ctest) {
       {"missing pass can be expected", with_pass(true), found(false, false, false),
        Outcome::kPassed}};
   for (const VerdictRow& row : rows) {
-    Report report;
+    AttemptReport report;
     judge(row.rules, row.ending, report);
     EXPECT_EQ(name_of(report.outcome), name_of(row.outcome)) << row.what;
   }
@@ -108,7 +108,7 @@ TEST(explain, finds_the_check_that_failed) {
       {"a.cpp:5: FAILED:\n  REQUIRE( a )\n", "a.cpp:5", "FAILED:"},
       {"at 12:30 an error: happened\n", "", ""}};
   for (const ExplainRow& row : rows) {
-    Report report;
+    AttemptReport report;
     report.output = row.output;
     explain(report);
     EXPECT_EQ(report.place, row.place) << row.output;

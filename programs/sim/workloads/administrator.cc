@@ -16,45 +16,46 @@ constexpr std::string_view kAdministeredKeys[] = {"a", "b", "c", "d", "e", "f"};
 
 // Schedules the next request. Half of the requests are sent after only a millisecond, in order to
 // reach a node before its local copy of the queue settings reflects the previous request.
-void Administrator::attempt_later() {
+void QueueAdminWorkload::attempt_later() {
   ++attempt_;
   world_.after(Duration::millis(prng_.bernoulli(1, 2) ? 1 : prng_.between(1, 600)),
                [this] { attempt(); });
 }
 
-void Administrator::attempt() {
+void QueueAdminWorkload::attempt() {
   if (stopped_) {
     return;
   }
   switch (step_) {
-    case Step::kCreate: return send(queue::Configure{.queue = queue_, .lease = kAdministeredLease});
-    case Step::kSpread:
+    case AdminStep::kCreate:
+      return send(queue::Configure{.queue = queue_, .lease = kAdministeredLease});
+    case AdminStep::kSpread:
       return send(queue::Configure{
           .queue = queue_, .lease = kAdministeredLease, .partitions = cluster_.plan().groups});
-    case Step::kFill: {
+    case AdminStep::kFill: {
       queue::Produce produce{.queue = queue_};
       for (const std::string_view key : kAdministeredKeys) {
         produce.messages.push_back({.body = key, .key = key, .dedup = key});
       }
       return send(produce);
     }
-    case Step::kPurge: return send(queue::Purge{.queue = queue_});
-    case Step::kDrop: return send(queue::Drop{.queue = queue_});
-    case Step::kSeeFull:
-    case Step::kSeeEmpty:
-    case Step::kSeeGone: return send(queue::Info{queue_});
+    case AdminStep::kPurge: return send(queue::Purge{.queue = queue_});
+    case AdminStep::kDrop: return send(queue::Drop{.queue = queue_});
+    case AdminStep::kSeeFull:
+    case AdminStep::kSeeEmpty:
+    case AdminStep::kSeeGone: return send(queue::Info{queue_});
   }
 }
 
 template <class Verb>
-void Administrator::send(const Verb& verb) {
+void QueueAdminWorkload::send(const Verb& verb) {
   NodeId node;
-  AdministratorFrontend* const via = any_frontend<AdministratorFrontend>(node);
+  QueueAdminFrontend* const via = any_frontend<QueueAdminFrontend>(node);
   if (via == nullptr) {
     return attempt_later();
   }
   const auto on_result = [this, attempt = attempt_](const Result<typename Verb::Answer>& answer,
-                                                    const state::Origin&) {
+                                                    const state::AnswerOrigin&) {
     if (attempt == attempt_) {
       on_answer(answer);
     }
@@ -66,11 +67,11 @@ void Administrator::send(const Verb& verb) {
 }
 
 template <class Answer>
-void Administrator::on_answer(const Result<Answer>& answer) {
+void QueueAdminWorkload::on_answer(const Result<Answer>& answer) {
   if (answer.ok()) {
     return advance();
   }
-  const bool is_final = row_of(answer.status().code()).retry == Retry::kNo;
+  const bool is_final = row_of(answer.status().code()).retry == RetrySafety::kNo;
   if (is_final && is_sure_) {
     return complain("a request about " + queue_ + " was refused: " + answer.status().to_string());
   }
@@ -82,15 +83,15 @@ void Administrator::on_answer(const Result<Answer>& answer) {
   }
 }
 
-void Administrator::on_answer(const Result<queue::QueueDetails>& details) {
-  if (!details.ok() && row_of(details.status().code()).retry != Retry::kNo) {
+void QueueAdminWorkload::on_answer(const Result<queue::QueueDetails>& details) {
+  if (!details.ok() && row_of(details.status().code()).retry != RetrySafety::kNo) {
     return attempt_later();
   }
   bool is_right = false;
-  if (step_ == Step::kSeeGone) {
+  if (step_ == AdminStep::kSeeGone) {
     is_right = !is_sure_ || details.status().code() == Code::kNotFound;
   } else if (details.ok()) {
-    const uint64_t sent = step_ == Step::kSeeFull ? std::size(kAdministeredKeys) : 0;
+    const uint64_t sent = step_ == AdminStep::kSeeFull ? std::size(kAdministeredKeys) : 0;
     is_right = details->settings.lease == kAdministeredLease &&
                details->settings.partitions == cluster_.plan().groups &&
                (is_sure_ ? details->counts.waiting == sent : details->counts.waiting >= sent);
@@ -105,18 +106,18 @@ void Administrator::on_answer(const Result<queue::QueueDetails>& details) {
   advance();
 }
 
-void Administrator::advance() {
+void QueueAdminWorkload::advance() {
   world_.count("administered");
-  if (step_ == Step::kSeeGone) {
+  if (step_ == AdminStep::kSeeGone) {
     return begin_round();
   }
-  step_ = static_cast<Step>(static_cast<uint8_t>(step_) + 1);
+  step_ = static_cast<AdminStep>(static_cast<uint8_t>(step_) + 1);
   attempt_later();
 }
 
-void Administrator::begin_round() {
+void QueueAdminWorkload::begin_round() {
   queue_ = "administered-" + std::to_string(++round_);
-  step_ = Step::kCreate;
+  step_ = AdminStep::kCreate;
   is_sure_ = true;
   attempt_later();
 }

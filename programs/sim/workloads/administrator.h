@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Administrator: a simulated client that changes queue settings while faults are injected. It runs
-// in every simulation scenario (plan).
+// QueueAdminWorkload: a simulated client that changes queue settings while faults are injected. It
+// runs in every simulation scenario (plan).
 //
 // In each round it creates a queue, gives it a partition in every group, fills it, purges it and
 // drops it. Each request goes to a random node, and is repeated until it succeeds. A node routes
@@ -27,21 +27,21 @@ namespace quorate::sim {
 
 // The administrator's access to the queue API of one node. The administrator sends no blocking
 // requests, so this frontend has no waiting requests to poll.
-class AdministratorFrontend final : public Frontend {
+class QueueAdminFrontend final : public Frontend {
  public:
-  explicit AdministratorFrontend(node::Node& node) : queues(node) {}
+  explicit QueueAdminFrontend(node::Node& node) : queues(node) {}
 
   verb::Api<service::queue::State> queues;
 };
 
-class Administrator final : public Workload {
+class QueueAdminWorkload final : public Workload {
  public:
-  explicit Administrator(Cluster& cluster) : Workload(cluster, 1) {}
+  explicit QueueAdminWorkload(Cluster& cluster) : Workload(cluster, 1) {}
 
   void start() override { attempt_later(); }
 
  private:
-  enum class Step : uint8_t {
+  enum class AdminStep : uint8_t {
     kCreate,
     kSpread,
     kFill,
@@ -64,7 +64,7 @@ class Administrator final : public Workload {
 
   uint64_t round_ = 0;
   std::string queue_ = "administered-0";
-  Step step_ = Step::kCreate;
+  AdminStep step_ = AdminStep::kCreate;
   uint64_t attempt_ = 0;  // numbers the attempts; responses to earlier ones are ignored
   bool is_sure_ = true;   // no command of this round has an unknown outcome
 };

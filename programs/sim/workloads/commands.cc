@@ -10,7 +10,7 @@
 namespace quorate::sim {
 namespace {
 
-enum class Shape : uint8_t { kList, kHash, kSet };
+enum class CollectionType : uint8_t { kList, kHash, kSet };
 constexpr uint32_t kShapes = 3;
 constexpr uint32_t kNumberKeys = 2 * kShapes;
 constexpr int64_t kListStep = 100;
@@ -34,10 +34,10 @@ constexpr char kAddingScript[] = R"(
   return sum)";
 constexpr char kReadingScript[] = "return redis.call('HGET', KEYS[1], 'n')";
 
-Shape shape_of(uint32_t key) { return static_cast<Shape>(key % kShapes); }
+CollectionType shape_of(uint32_t key) { return static_cast<CollectionType>(key % kShapes); }
 
 // A command of a pipeline, and the text of the reply that it must get; "" stands for a null reply.
-struct Expectation {
+struct ExpectedReply {
   RedisConnection::Words command;
   std::string reply;
 };
@@ -45,7 +45,7 @@ struct Expectation {
 // Returns a random command and its expected reply. The commands take different paths through the
 // server: the session answers ECHO itself, GET can be a local read, SET and INCR are logged as
 // Redis commands, and KV.MPUT uses the typed API.
-Expectation next_in_pipeline(Prng& prng, const std::string& key, int64_t& value) {
+ExpectedReply next_in_pipeline(Prng& prng, const std::string& key, int64_t& value) {
   switch (prng.below(16)) {
     case 0: return {{"ECHO", key}, key};
     case 1:
@@ -62,7 +62,7 @@ Expectation next_in_pipeline(Prng& prng, const std::string& key, int64_t& value)
 
 }  // namespace
 
-Commands::Commands(Cluster& cluster)
+RedisWorkload::RedisWorkload(Cluster& cluster)
     : Workload(cluster, cluster.plan().redis_clients),
       clients_(cluster.plan().redis_clients),
       histories_(kNumberKeys) {
@@ -71,7 +71,7 @@ Commands::Commands(Cluster& cluster)
   }
 }
 
-void Commands::start() {
+void RedisWorkload::start() {
   for (uint32_t i = 0; i < clients_.size(); ++i) {
     clients_[i].number = i + 1;
     rest(clients_[i]);
@@ -81,7 +81,7 @@ void Commands::start() {
   }
 }
 
-void Commands::rest(Client& client) {
+void RedisWorkload::rest(Client& client) {
   ++resting_;
   world_.after(pause(), [this, &client] {
     if (!stopped_) {
@@ -91,7 +91,7 @@ void Commands::rest(Client& client) {
   });
 }
 
-void Commands::begin(Client& client) {
+void RedisWorkload::begin(Client& client) {
   const uint64_t choice = prng_.below(100);
   if (choice < 2) {
     return exceed_rights(client);
@@ -113,7 +113,7 @@ void Commands::begin(Client& client) {
   }
 }
 
-bool Commands::connect(Client& client, std::string_view user) {
+bool RedisWorkload::connect(Client& client, std::string_view user) {
   if (client.connection != nullptr) {
     client.connection->close_when_idle();
   }
@@ -122,27 +122,27 @@ bool Commands::connect(Client& client, std::string_view user) {
   return client.connection != nullptr;
 }
 
-GroupId Commands::group_of(uint32_t key) const {
+GroupId RedisWorkload::group_of(uint32_t key) const {
   return GroupId(1 + key % static_cast<uint32_t>(cluster_.plan().groups));
 }
 
 // ---- operations on one key ----------------------------------------------------------------------
 
-void Commands::operate(Client& client, uint32_t key) {
+void RedisWorkload::operate(Client& client, uint32_t key) {
   Operation operation;
   operation.client = client.number;
   operation.start = world_.now();
   std::vector<Words> commands = {reading(key)};
   if (!prng_.bernoulli(cluster_.plan().reads_percent, 100)) {
     commands = change(key, operation);
-  } else if (shape_of(key) == Shape::kHash && prng_.bernoulli(2, 3)) {
+  } else if (shape_of(key) == CollectionType::kHash && prng_.bernoulli(2, 3)) {
     commands = {{"EVAL_RO", kReadingScript, "1", names_[key]}};
   }
   const Words once = commands.back().front() == "ONCE" ? commands.back() : Words();
   client.connection->send_all(
       commands, [this, &client, key, operation, once](const RedisReply* reply) {
         const Status status = status_of(reply);
-        const bool may_fail = !once.empty() && row_of(status.code()).retry != Retry::kNo;
+        const bool may_fail = !once.empty() && row_of(status.code()).retry != RetrySafety::kNo;
         if (reply != nullptr && !status.ok() && !may_fail) {
           return complain("a command on " + names_[key] + " got an error: " + reply->text);
         }
@@ -155,11 +155,11 @@ void Commands::operate(Client& client, uint32_t key) {
       });
 }
 
-std::vector<Commands::Words> Commands::change(uint32_t key, Operation& operation) {
+std::vector<RedisWorkload::Words> RedisWorkload::change(uint32_t key, Operation& operation) {
   const std::string& name = names_[key];
   operation.kind = OpKind::kAdd;
   operation.argument = 1;
-  if (shape_of(key) == Shape::kHash) {
+  if (shape_of(key) == CollectionType::kHash) {
     if (prng_.bernoulli(1, 3)) {
       return {{"HINCRBY", name, "n", "1"}};
     }
@@ -168,7 +168,7 @@ std::vector<Commands::Words> Commands::change(uint32_t key, Operation& operation
     }
     return {{"EVAL", kAddingScript, "1", name}};
   }
-  if (shape_of(key) == Shape::kSet) {
+  if (shape_of(key) == CollectionType::kSet) {
     operation.kind = OpKind::kWrite;
     operation.argument = ++numbers_;
     Words add = {"SADD", name + ":next"};
@@ -186,18 +186,18 @@ std::vector<Commands::Words> Commands::change(uint32_t key, Operation& operation
   return {push};
 }
 
-Commands::Words Commands::reading(uint32_t key) const {
+RedisWorkload::Words RedisWorkload::reading(uint32_t key) const {
   const std::string& name = names_[key];
   const Words reads[kShapes] = {{"LLEN", name}, {"HGET", name, "n"}, {"SMEMBERS", name}};
   return reads[key % kShapes];
 }
 
-void Commands::repeat(Client& client, const Words& command, const std::string& first_reply) {
+void RedisWorkload::repeat(Client& client, const Words& command, const std::string& first_reply) {
   if (!connect(client)) {
     return rest(client);
   }
   client.connection->send(command, [this, &client, first_reply](const RedisReply* again) {
-    if (again != nullptr && row_of(status_of(again).code()).retry == Retry::kNo) {
+    if (again != nullptr && row_of(status_of(again).code()).retry == RetrySafety::kNo) {
       world_.count("redis_repeated_by_key");
       if (again->text != first_reply) {
         complain("a script replied " + first_reply + ", and then " + again->text + " to ONCE");
@@ -207,7 +207,7 @@ void Commands::repeat(Client& client, const Words& command, const std::string& f
   });
 }
 
-void Commands::record(uint32_t key, Operation operation, const RedisReply* reply) {
+void RedisWorkload::record(uint32_t key, Operation operation, const RedisReply* reply) {
   const Status status = status_of(reply);
   operation.end = world_.now();
   operation.unknown = status.code() == Code::kUnknownOutcome;
@@ -222,14 +222,14 @@ void Commands::record(uint32_t key, Operation operation, const RedisReply* reply
   }
 }
 
-int64_t Commands::value_in(uint32_t key, const RedisReply& reply) {
+int64_t RedisWorkload::value_in(uint32_t key, const RedisReply& reply) {
   if (reply.kind == '_' || reply.text == "0") {
     return kAbsent;
   }
   int64_t value = leading_number(reply.text);
-  if (shape_of(key) == Shape::kList) {
+  if (shape_of(key) == CollectionType::kList) {
     value = value % kListStep == 0 ? value / kListStep : -1;
-  } else if (shape_of(key) == Shape::kSet) {
+  } else if (shape_of(key) == CollectionType::kSet) {
     if (reply.elements.size() == kSetMembers) {
       value = leading_number(reply.elements[0].text);
     } else {
@@ -250,7 +250,7 @@ int64_t Commands::value_in(uint32_t key, const RedisReply& reply) {
 // Reads a key while a long-running command has yielded to the event loop, to check that the
 // command's partial changes are not visible. Such a pause lasts only microseconds, so random reads
 // would rarely fall into it.
-void Commands::after_event(NodeId id) {
+void RedisWorkload::after_event(NodeId id) {
   if (clients_.empty()) {
     return;
   }
@@ -265,21 +265,22 @@ void Commands::after_event(NodeId id) {
   std::string command;
   redis::append_command(std::vector<std::string_view>(words.begin(), words.end()), command);
   std::string body;
-  kv::encode(kv::Query(kv::Run{.commands = command}), body);
-  node.query({group_of(key), state::ServiceId::kKv, {state::Consistency::kEventual, {}}, body},
-             [this, key](const Status& status, std::string_view answer, const state::Origin&) {
-               const Result<kv::Ran> ran = kv::result_of<kv::Ran>(status, answer);
-               std::string_view bytes = ran.ok() ? ran->replies : "";
-               if (const std::optional<RedisReply> reply = parse_reply(bytes)) {
-                 (void)value_in(key, *reply);
-               }
-             });
+  kv::encode(kv::Query(kv::RedisBatch{.commands = command}), body);
+  node.query(
+      {group_of(key), state::ServiceId::kKv, {state::Consistency::kEventual, {}}, body},
+      [this, key](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
+        const Result<kv::BatchResult> ran = kv::result_of<kv::BatchResult>(status, answer);
+        std::string_view bytes = ran.ok() ? ran->replies : "";
+        if (const std::optional<RedisReply> reply = parse_reply(bytes)) {
+          (void)value_in(key, *reply);
+        }
+      });
 }
 
 // Periodically checks the internal invariants of each leader's state machine. A leader runs a
 // script to record its writes for the log, and then rolls it back. This check detects a rollback
 // that restores the records but not the data derived from them, such as the expiry index.
-void Commands::audit() {
+void RedisWorkload::audit() {
   for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
     if (const NodeId leader = cluster_.leader_of(GroupId(number)); !leader.none()) {
       cluster_.node(leader)->group(GroupId(number))->machine().check_invariants();
@@ -290,7 +291,7 @@ void Commands::audit() {
   }
 }
 
-std::string Commands::check() {
+std::string RedisWorkload::check() {
   for (uint32_t key = 0; key < kNumberKeys; ++key) {
     const Verdict verdict = check_linearizable(histories_[key]);
     if (verdict.kind != Verdict::Kind::kLinearizable) {
@@ -303,7 +304,7 @@ std::string Commands::check() {
 // ---- pipelines and rights -----------------------------------------------------------------------
 
 // No other client uses the keys of a pipeline, so each reply is known in advance.
-void Commands::send_pipeline(Client& client) {
+void RedisWorkload::send_pipeline(Client& client) {
   const std::string name = "pipeline" + std::to_string(++numbers_);
   const std::string keys[] = {key_in(cluster_.plan(), group_of(0), name + "a"),
                               key_in(cluster_.plan(), group_of(1), name + "b")};
@@ -311,12 +312,13 @@ void Commands::send_pipeline(Client& client) {
   RedisConnection& connection = *client.connection;
   for (int64_t left = prng_.between(2, kPipelineCommandsMax); left > 0; --left) {
     const uint64_t which = prng_.below(std::size(keys));
-    const Expectation next = next_in_pipeline(prng_, keys[which], values[which]);
+    const ExpectedReply next = next_in_pipeline(prng_, keys[which], values[which]);
     connection.send(next.command, [this, &connection, next](const RedisReply* reply) {
       if (reply == nullptr || reply->text == next.reply) {
         return;
       }
-      if (next.command[0] == "KV.MPUT" && row_of(status_of(reply).code()).retry != Retry::kNo) {
+      if (next.command[0] == "KV.MPUT" &&
+          row_of(status_of(reply).code()).retry != RetrySafety::kNo) {
         return connection.reset();  // the later replies cannot be predicted
       }
       complain("in a pipeline, " + next.command[0] + " replied '" + reply->text + "' instead of '" +
@@ -332,7 +334,7 @@ void Commands::send_pipeline(Client& client) {
 
 // Checks that a script cannot read a key to which its user has no rights. The hash tag puts the
 // forbidden key into the same slot as the declared key, so that only access control can reject it.
-void Commands::exceed_rights(Client& client) {
+void RedisWorkload::exceed_rights(Client& client) {
   if (!connect(client, kGuest)) {
     return rest(client);
   }

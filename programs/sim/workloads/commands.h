@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Commands: Redis clients that send long commands, scripts, transactions and pipelines.
+// RedisWorkload: Redis clients that send long commands, scripts, transactions and pipelines.
 //
 // The checker models each key as one number. The number is stored in a deliberately expensive way,
 // so that commands run long enough to yield to the event loop. The table shows the key's type, how
@@ -28,9 +28,9 @@
 
 namespace quorate::sim {
 
-class Commands final : public Workload {
+class RedisWorkload final : public Workload {
  public:
-  explicit Commands(Cluster& cluster);
+  explicit RedisWorkload(Cluster& cluster);
 
   void start() override;
   void after_event(NodeId id) override;

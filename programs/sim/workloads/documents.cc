@@ -30,7 +30,7 @@ std::string ordered_of(std::string_view value, std::string_view field) {
 
 }  // namespace
 
-Documents::Documents(Cluster& cluster)
+IndexWorkload::IndexWorkload(Cluster& cluster)
     : Workload(cluster, cluster.plan().document_clients),
       clients_(cluster.plan().document_clients),
       needs_badges_(prng_.bernoulli(3, 4)) {
@@ -39,13 +39,13 @@ Documents::Documents(Cluster& cluster)
   }
 }
 
-void Documents::start() {
+void IndexWorkload::start() {
   for (Client& client : clients_) {
     rest(client);
   }
 }
 
-void Documents::rest(Client& client) {
+void IndexWorkload::rest(Client& client) {
   const uint64_t step = ++client.step;
   // The watcher (client 0) sometimes sleeps until the group has dropped the changes that it has not
   // read yet. This tests restarting a watch.
@@ -58,13 +58,13 @@ void Documents::rest(Client& client) {
   });
 }
 
-void Documents::next(Client& client, uint64_t step) {
+void IndexWorkload::next(Client& client, uint64_t step) {
   if (client.step == step) {
     rest(client);
   }
 }
 
-LockFrontend* Documents::any_lock_frontend() {
+LockFrontend* IndexWorkload::any_lock_frontend() {
   NodeId node;
   LockFrontend* const frontend = any_frontend<LockFrontend>(node);
   if (frontend != nullptr) {
@@ -73,7 +73,7 @@ LockFrontend* Documents::any_lock_frontend() {
   return frontend;
 }
 
-void Documents::begin(Client& client) {
+void IndexWorkload::begin(Client& client) {
   // The watcher (client 0) keeps running after the other clients have stopped, because it must also
   // see writes that are acknowledged late.
   if (stopped_ && idle() && client.number != 0) {
@@ -99,7 +99,7 @@ void Documents::begin(Client& client) {
   }
 }
 
-state::ReadMode Documents::any_mode() {
+state::ReadMode IndexWorkload::any_mode() {
   state::ReadMode mode;
   switch (prng_.below(4)) {
     case 0: mode.consistency = state::Consistency::kFollower; break;
@@ -111,18 +111,18 @@ state::ReadMode Documents::any_mode() {
 
 // ---- writing -----------------------------------------------------------------------------------
 
-void Documents::write(Client& client, LockFrontend& via) {
+void IndexWorkload::write(Client& client, LockFrontend& via) {
   const std::string key = "d" + std::to_string(prng_.below(kDocuments));
   const uint64_t step = client.step;
   if (prng_.bernoulli(1, 5)) {
-    via.kv().write(
-        kv::Delete{.keyspace = kSpace, .key = key}, {.timeout = kTimeout},
-        [this, &client, step, key](const Result<kv::Removed>& removed, const state::Origin&) {
-          if (removed.ok() && removed->count == 1) {
-            note_written(removed->revision, {key, ""});
-          }
-          next(client, step);
-        });
+    via.kv().write(kv::Delete{.keyspace = kSpace, .key = key}, {.timeout = kTimeout},
+                   [this, &client, step, key](const Result<kv::DeleteResult>& removed,
+                                              const state::AnswerOrigin&) {
+                     if (removed.ok() && removed->count == 1) {
+                       note_written(removed->revision, {key, ""});
+                     }
+                     next(client, step);
+                   });
     return;
   }
   std::string value = R"({"owner":"o)" + std::to_string(prng_.below(kDocumentOwners)) +
@@ -133,7 +133,7 @@ void Documents::write(Client& client, LockFrontend& via) {
   value += '}';
   via.kv().write(kv::Put{.keyspace = kSpace, .key = key, .value = value}, {.timeout = kTimeout},
                  [this, &client, step, document = Document(key, value)](
-                     const Result<kv::Written>& written, const state::Origin&) {
+                     const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
                    if (written.ok()) {
                      note_written(written->revision, document);
                    } else if (written.status().code() == Code::kAlreadyExists) {
@@ -143,7 +143,7 @@ void Documents::write(Client& client, LockFrontend& via) {
                  });
 }
 
-void Documents::note_written(Revision revision, const Document& document) {
+void IndexWorkload::note_written(Revision revision, const Document& document) {
   world_.count("document_written");
   newest_ = std::max(newest_, revision);
   if (revision <= begun_) {
@@ -155,9 +155,10 @@ void Documents::note_written(Revision revision, const Document& document) {
   }
 }
 
-void Documents::declare(Client& client, LockFrontend& via) {
+void IndexWorkload::declare(Client& client, LockFrontend& via) {
   const uint64_t step = client.step;
-  auto done = [this, &client, step](const Result<kv::Settled>& settled, const state::Origin&) {
+  auto done = [this, &client, step](const Result<kv::AdminResult>& settled,
+                                    const state::AnswerOrigin&) {
     needs_badges_ = needs_badges_ && !settled.ok();
     if (settled.ok() && settled->steps != 0) {
       world_.count("index_declared");
@@ -178,13 +179,13 @@ void Documents::declare(Client& client, LockFrontend& via) {
 
 // Counts how often an index is seen while it is still being built. The count shows whether the
 // simulation really covers building an index during concurrent writes.
-void Documents::check_building() {
+void IndexWorkload::check_building() {
   LockFrontend* const via = any_lock_frontend();
   if (via == nullptr) {
     return;
   }
   via->kv().indexes({.keyspace = kSpace}, {.timeout = kTimeout},
-                    [this](const Result<kv::IndexList>& list, const state::Origin&) {
+                    [this](const Result<kv::IndexList>& list, const state::AnswerOrigin&) {
                       if (!list.ok()) {
                         return;
                       }
@@ -198,36 +199,38 @@ void Documents::check_building() {
 
 // ---- comparing an index with a scan -------------------------------------------------------------
 
-void Documents::compare(Client& client, LockFrontend& via) {
+void IndexWorkload::compare(Client& client, LockFrontend& via) {
   const state::ReadMode mode = any_mode();
-  auto comparison = std::make_shared<Comparison>();
+  auto comparison = std::make_shared<IndexScanComparison>();
   comparison->index = prng_.bernoulli(1, 2) ? kOwner : kBadge;
   comparison->least = mode.consistency == state::Consistency::kEventual ? Revision() : newest_;
   const uint64_t step = client.step;
-  const auto end = [this, &client, step](Comparison& both) {
+  const auto end = [this, &client, step](IndexScanComparison& both) {
     if (--both.answers_left == 0) {
       end_comparison(both);
       next(client, step);
     }
   };
   // Send the index lookup and the scan together, so that they usually see the same revision.
-  via.kv().find({.keyspace = kSpace, .index = comparison->index},
-                {.mode = mode, .timeout = kTimeout},
-                [this, comparison, end](const Result<kv::Hits>& hits, const state::Origin&) {
-                  take_hits(*comparison, hits.status(), hits.ok() ? *hits : kv::Hits());
-                  end(*comparison);
-                });
-  via.kv().scan({.keyspace = kSpace}, {.mode = mode, .timeout = kTimeout},
-                [this, comparison, end](const Result<kv::Page>& page, const state::Origin&) {
-                  take_page(*comparison, page.status(), page.ok() ? *page : kv::Page());
-                  end(*comparison);
-                });
+  via.kv().find(
+      {.keyspace = kSpace, .index = comparison->index}, {.mode = mode, .timeout = kTimeout},
+      [this, comparison, end](const Result<kv::FindResult>& hits, const state::AnswerOrigin&) {
+        take_hits(*comparison, hits.status(), hits.ok() ? *hits : kv::FindResult());
+        end(*comparison);
+      });
+  via.kv().scan(
+      {.keyspace = kSpace}, {.mode = mode, .timeout = kTimeout},
+      [this, comparison, end](const Result<kv::ScanPage>& page, const state::AnswerOrigin&) {
+        take_page(*comparison, page.status(), page.ok() ? *page : kv::ScanPage());
+        end(*comparison);
+      });
 }
 
-void Documents::take_hits(Comparison& comparison, const Status& status, const kv::Hits& hits) {
+void IndexWorkload::take_hits(IndexScanComparison& comparison, const Status& status,
+                              const kv::FindResult& hits) {
   comparison.failed = comparison.failed || !status.ok() || !hits.resume.empty();
   comparison.found_at = hits.revision;
-  for (const kv::Hit& hit : hits.hits) {
+  for (const kv::IndexHit& hit : hits.hits) {
     const std::string key(hit.key());
     const std::string place = ordered_of(hit.item.value, comparison.index) + key;
     comparison.found.push_back(place);
@@ -239,7 +242,8 @@ void Documents::take_hits(Comparison& comparison, const Status& status, const kv
   }
 }
 
-void Documents::take_page(Comparison& comparison, const Status& status, const kv::Page& page) {
+void IndexWorkload::take_page(IndexScanComparison& comparison, const Status& status,
+                              const kv::ScanPage& page) {
   comparison.failed = comparison.failed || !status.ok() || !page.resume.empty();
   comparison.scanned_at = page.revision;
   for (const kv::Item& item : page.items) {
@@ -247,7 +251,7 @@ void Documents::take_page(Comparison& comparison, const Status& status, const kv
   }
 }
 
-void Documents::end_comparison(const Comparison& comparison) {
+void IndexWorkload::end_comparison(const IndexScanComparison& comparison) {
   if (comparison.failed) {
     return;
   }
@@ -277,7 +281,7 @@ void Documents::end_comparison(const Comparison& comparison) {
 
 // Checks that no two documents have the same value in the field "badge", which has a unique index.
 // Duplicates may exist before the index is fully built, but not once it has served a lookup.
-void Documents::check_unique(const Comparison& comparison) {
+void IndexWorkload::check_unique(const IndexScanComparison& comparison) {
   if (comparison.index != kBadge || comparison.found_at != comparison.scanned_at) {
     return;
   }
@@ -291,13 +295,13 @@ void Documents::check_unique(const Comparison& comparison) {
 
 // ---- the watch ---------------------------------------------------------------------------------
 
-void Documents::watch(Client& client, LockFrontend& via) {
+void IndexWorkload::watch(Client& client, LockFrontend& via) {
   const state::ReadMode mode = any_mode();
   const uint64_t step = client.step;
   via.kv().changes(
       kHome, {.keyspace = kSpace, .after = watched_, .limit = kChangesPerPage},
       {.mode = mode, .timeout = kTimeout},
-      [this, &client, step, mode](const Result<kv::ChangeList>& list, const state::Origin&) {
+      [this, &client, step, mode](const Result<kv::ChangeList>& list, const state::AnswerOrigin&) {
         if (client.step == step) {
           on_changes(mode, list.status(), list.ok() ? *list : kv::ChangeList());
           rest(client);
@@ -305,8 +309,8 @@ void Documents::watch(Client& client, LockFrontend& via) {
       });
 }
 
-void Documents::on_changes(const state::ReadMode& mode, const Status& status,
-                           const kv::ChangeList& list) {
+void IndexWorkload::on_changes(const state::ReadMode& mode, const Status& status,
+                               const kv::ChangeList& list) {
   if (status.code() == Code::kPreconditionFailed) {
     world_.count("watch_compacted");
     watch_is_lost_ = true;
@@ -335,7 +339,7 @@ void Documents::on_changes(const state::ReadMode& mode, const Status& status,
 }
 
 // Checks that the watch saw all writes after `from` and up to `through`, with the right values.
-void Documents::check_for_lost(Revision from, Revision through) {
+void IndexWorkload::check_for_lost(Revision from, Revision through) {
   for (auto write = written_.upper_bound(from); write != written_.end() && write->first <= through;
        ++write) {
     const auto seen = seen_.find(write->first);
@@ -351,30 +355,31 @@ void Documents::check_for_lost(Revision from, Revision through) {
 
 // Restarts the watch at the newest revision, after the server has reported that the watch's
 // position was compacted. The watch is not required to see the writes that it skips.
-void Documents::restart_watch(Client& client, LockFrontend& via) {
+void IndexWorkload::restart_watch(Client& client, LockFrontend& via) {
   const uint64_t step = client.step;
-  via.kv().stats_of(kHome, {.keyspace = kSpace}, {.timeout = kTimeout},
-                    [this, &client, step](const Result<kv::Usage>& usage, const state::Origin&) {
-                      if (client.step != step) {
-                        return;
-                      }
-                      if (usage.ok()) {
-                        watch_is_lost_ = false;
-                        watched_ = usage->revision;
-                        written_.erase(written_.begin(), written_.upper_bound(watched_));
-                        begun_ = watched_;
-                      }
-                      rest(client);
-                    });
+  via.kv().stats_of(
+      kHome, {.keyspace = kSpace}, {.timeout = kTimeout},
+      [this, &client, step](const Result<kv::Usage>& usage, const state::AnswerOrigin&) {
+        if (client.step != step) {
+          return;
+        }
+        if (usage.ok()) {
+          watch_is_lost_ = false;
+          watched_ = usage->revision;
+          written_.erase(written_.begin(), written_.upper_bound(watched_));
+          begun_ = watched_;
+        }
+        rest(client);
+      });
 }
 
 // ---- the end of the simulation ------------------------------------------------------------------
 
-bool Documents::idle() {
+bool IndexWorkload::idle() {
   return clients_.empty() || (compared_ && !watch_is_lost_ && watched_ >= newest_);
 }
 
-std::string Documents::unfinished() {
+std::string IndexWorkload::unfinished() {
   return std::string(compared_ ? "" : "no index has been compared with a scan; ") +
          "the watch is at revision " + std::to_string(watched_.value()) + " of " +
          std::to_string(newest_.value());

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Documents: clients that write JSON documents with secondary indexes, and one client that watches
-// the changes.
+// IndexWorkload: clients that write JSON documents with secondary indexes, and one client that
+// watches the changes.
 //
 // All keys are in one keyspace and one group. Each document has two indexed fields: "owner", which
 // several documents may share, and "badge", which has a unique index. The index on owners is
@@ -27,9 +27,9 @@
 
 namespace quorate::sim {
 
-class Documents final : public Workload {
+class IndexWorkload final : public Workload {
  public:
-  explicit Documents(Cluster& cluster);
+  explicit IndexWorkload(Cluster& cluster);
 
   void start() override;
   // Returns true when the final checks are done: an index lookup has been compared with a scan
@@ -46,7 +46,7 @@ class Documents final : public Workload {
   };
   // The results of an index lookup and of a full scan, which are requested together and then
   // compared.
-  struct Comparison {
+  struct IndexScanComparison {
     std::string index;
     Revision least;  // the read must see at least this revision
     bool failed = false;
@@ -64,10 +64,10 @@ class Documents final : public Workload {
   void declare(Client& client, LockFrontend& via);
   void check_building();
   void compare(Client& client, LockFrontend& via);
-  void take_hits(Comparison& comparison, const Status& status, const kv::Hits& hits);
-  void take_page(Comparison& comparison, const Status& status, const kv::Page& page);
-  void end_comparison(const Comparison& comparison);
-  void check_unique(const Comparison& comparison);
+  void take_hits(IndexScanComparison& comparison, const Status& status, const kv::FindResult& hits);
+  void take_page(IndexScanComparison& comparison, const Status& status, const kv::ScanPage& page);
+  void end_comparison(const IndexScanComparison& comparison);
+  void check_unique(const IndexScanComparison& comparison);
   void watch(Client& client, LockFrontend& via);
   void on_changes(const state::ReadMode& mode, const Status& status, const kv::ChangeList& list);
   void check_for_lost(Revision from, Revision through);

@@ -22,10 +22,10 @@ constexpr Duration kAgain = Duration::millis(1'200);
 
 }  // namespace
 
-Fleet::Fleet(Cluster& cluster)
+TaskWorkload::TaskWorkload(Cluster& cluster)
     : Workload(cluster, cluster.plan().task_workers), workers_(cluster.plan().task_workers) {}
 
-void Fleet::start() {
+void TaskWorkload::start() {
   for (size_t i = 0; i < workers_.size(); ++i) {
     workers_[i].name = "worker-" + std::to_string(i);
     workers_[i].pool = kPools[i % std::size(kPools)];
@@ -36,18 +36,18 @@ void Fleet::start() {
   }
 }
 
-void Fleet::stop() {
+void TaskWorkload::stop() {
   stopped_ = true;
   for (const Worker& worker : workers_) {
     world_.resume(worker.life);
   }
 }
 
-Fleet::Task& Fleet::task_of(const Named& attempt) {
+TaskWorkload::Task& TaskWorkload::task_of(const AttemptKey& attempt) {
   return runs_.at(leases_.at(attempt).run).tasks.at(attempt.second.task.value() - 1);
 }
 
-void Fleet::submit() {
+void TaskWorkload::submit() {
   if (stopped_) {
     return;
   }
@@ -78,7 +78,7 @@ void Fleet::submit() {
 }
 
 // Submits the run's tasks in several batches, and repeats each batch until it is acknowledged.
-void Fleet::send(uint64_t number) {
+void TaskWorkload::send(uint64_t number) {
   Run& run = runs_.at(number);
   if (run.sent == run.tasks.size()) {
     return;
@@ -104,31 +104,32 @@ void Fleet::send(uint64_t number) {
     }
     (task.needs_success ? sent.after_success : sent.after) = task.after;
   }
-  via->api().call(part, {.timeout = kFleetTimeout},
-                  [this, number, end](const Result<task::Submitted>& answer, const state::Origin&) {
-                    Run& sent = runs_.at(number);
-                    if (answer.ok() && end > sent.sent) {
-                      world_.count(answer->known > 0 ? "task_known" : "task_submitted");
-                      const bool is_first = std::exchange(sent.sent, end) == 0;
-                      if (is_first) {
-                        follow(number);
-                      }
-                      send(number);
-                    } else if (!answer.ok() && sent.is_cancelled &&
-                               answer.status().code() == Code::kPreconditionFailed) {
-                      // The run was cancelled, so its remaining tasks can no longer be submitted.
-                      sent.tasks.resize(sent.sent);
-                    }
-                  });
+  via->api().call(
+      part, {.timeout = kFleetTimeout},
+      [this, number, end](const Result<task::SubmitResult>& answer, const state::AnswerOrigin&) {
+        Run& sent = runs_.at(number);
+        if (answer.ok() && end > sent.sent) {
+          world_.count(answer->known > 0 ? "task_known" : "task_submitted");
+          const bool is_first = std::exchange(sent.sent, end) == 0;
+          if (is_first) {
+            follow(number);
+          }
+          send(number);
+        } else if (!answer.ok() && sent.is_cancelled &&
+                   answer.status().code() == Code::kPreconditionFailed) {
+          // The run was cancelled, so its remaining tasks can no longer be submitted.
+          sent.tasks.resize(sent.sent);
+        }
+      });
 }
 
-void Fleet::cancel(uint64_t number) {
+void TaskWorkload::cancel(uint64_t number) {
   Run& run = runs_.at(number);
   run.is_cancelled = true;
   NodeId node;
   if (TaskFrontend* const via = any_frontend<TaskFrontend>(node)) {
     via->api().call(task::Cancel{.run = run.name, .pool = run.pool}, {.timeout = kFleetTimeout},
-                    [this](const Result<task::Cancelled>& answer, const state::Origin&) {
+                    [this](const Result<task::CancelResult>& answer, const state::AnswerOrigin&) {
                       world_.count(answer.ok() ? "task_run_cancelled" : "task_run_not_cancelled");
                     });
   }
@@ -136,7 +137,7 @@ void Fleet::cancel(uint64_t number) {
 
 // ---- clients that follow the events of a run ----------------------------------------------------
 
-void Fleet::follow(uint64_t number) {
+void TaskWorkload::follow(uint64_t number) {
   Run& run = runs_.at(number);
   if (run.is_over) {
     return;
@@ -153,13 +154,13 @@ void Fleet::follow(uint64_t number) {
                                                    : state::Consistency::kLinearizable,
                                 .bound = {}};
   via->api().call(
-      task::Events{.run = run.name,
-                   .pool = run.pool,
-                   .after = run.seen,
-                   .only_ends = true,
-                   .limit = 1 + prng_.below(4)},
+      task::ListEvents{.run = run.name,
+                       .pool = run.pool,
+                       .after = run.seen,
+                       .only_ends = true,
+                       .limit = 1 + prng_.below(4)},
       {.timeout = kFleetTimeout, .mode = mode, .until = world_.now() + Duration::millis(500)},
-      [this, number, heard](const Result<task::EventPage>& page, const state::Origin&) {
+      [this, number, heard](const Result<task::EventPage>& page, const state::AnswerOrigin&) {
         if (std::exchange(*heard, true)) {
           return;
         }
@@ -175,7 +176,7 @@ void Fleet::follow(uint64_t number) {
   });
 }
 
-void Fleet::on_events(uint64_t number, const task::EventPage& page) {
+void TaskWorkload::on_events(uint64_t number, const task::EventPage& page) {
   Run& run = runs_.at(number);
   for (const task::TaskView& view : page.tasks) {
     if (view.sequence <= run.seen || !run.ended.insert(view.task).second) {
@@ -194,7 +195,7 @@ void Fleet::on_events(uint64_t number, const task::EventPage& page) {
   }
 }
 
-void Fleet::audit(uint64_t number, uint64_t after) {
+void TaskWorkload::audit(uint64_t number, uint64_t after) {
   Run& run = runs_.at(number);
   NodeId node;
   TaskFrontend* const via = any_frontend<TaskFrontend>(node);
@@ -202,27 +203,28 @@ void Fleet::audit(uint64_t number, uint64_t after) {
     world_.after(Duration::millis(50), [this, number, after] { audit(number, after); });
     return;
   }
-  via->api().call(task::Audit{run.name, run.pool, after, 3}, {.timeout = kFleetTimeout},
-                  [this, number, after](const Result<task::ProofPage>& page, const state::Origin&) {
-                    if (!page.ok()) {
-                      world_.after(kAgain, [this, number, after] { audit(number, after); });
-                      return;
-                    }
-                    Run& ended = runs_.at(number);
-                    if (page->submitted != page->ended || page->submitted < ended.sent) {
-                      complain("run " + ended.name + " has unfinished tasks");
-                    }
-                    for (const task::Proof& proof : page->tasks) {
-                      check_proof(ended, proof, proofs_[number]);
-                    }
-                    if (page->more) {
-                      audit(number, page->tasks.back().task.value());
-                    }
-                  });
+  via->api().call(
+      task::Audit{run.name, run.pool, after, 3}, {.timeout = kFleetTimeout},
+      [this, number, after](const Result<task::AuditPage>& page, const state::AnswerOrigin&) {
+        if (!page.ok()) {
+          world_.after(kAgain, [this, number, after] { audit(number, after); });
+          return;
+        }
+        Run& ended = runs_.at(number);
+        if (page->submitted != page->ended || page->submitted < ended.sent) {
+          complain("run " + ended.name + " has unfinished tasks");
+        }
+        for (const task::AuditEntry& proof : page->tasks) {
+          check_proof(ended, proof, proofs_[number]);
+        }
+        if (page->more) {
+          audit(number, page->tasks.back().task.value());
+        }
+      });
 }
 
-void Fleet::check_proof(Run& run, const task::Proof& proof,
-                        std::map<TaskNumber, task::Proof>& proofs) {
+void TaskWorkload::check_proof(Run& run, const task::AuditEntry& proof,
+                               std::map<TaskNumber, task::AuditEntry>& proofs) {
   proofs[proof.task] = proof;
   const std::string name = "task " + std::to_string(proof.task.value()) + " of run " + run.name;
   if (proof.verdict == task::Verdict::kNone) {
@@ -252,7 +254,7 @@ void Fleet::check_proof(Run& run, const task::Proof& proof,
   }
 }
 
-std::string Fleet::unfinished() {
+std::string TaskWorkload::unfinished() {
   for (const auto& [number, run] : runs_) {
     if (run.sent < run.tasks.size()) {
       return "run " + run.name + " is not submitted";

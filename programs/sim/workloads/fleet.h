@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Fleet: the workload for the task service. Users submit runs (named sets of tasks), and workers
-// execute the tasks. Both use random nodes.
+// TaskWorkload: the workload for the task service. Users submit runs (named sets of tasks), and
+// workers execute the tasks. Both use random nodes.
 //
 // A worker is a process outside the cluster. It takes tasks for which it has room, sends
 // heartbeats, and reports results until a node has confirmed them. Now and then it stalls, or dies
@@ -36,9 +36,9 @@ namespace quorate::sim {
 
 using TaskFrontend = VerbFrontend<service::task::State>;
 
-class Fleet final : public Workload {
+class TaskWorkload final : public Workload {
  public:
-  explicit Fleet(Cluster& cluster);
+  explicit TaskWorkload(Cluster& cluster);
 
   void start() override;
   // Stops submitting runs and killing workers. Existing runs continue, and idle() tells when they
@@ -51,7 +51,7 @@ class Fleet final : public Workload {
   using Attempt = service::task::Attempt;
   // Identifies an attempt (one execution of a task) by its worker pool and its id. The id alone is
   // unique only within a pool.
-  using Named = std::pair<std::string_view, Attempt>;
+  using AttemptKey = std::pair<std::string_view, Attempt>;
   using TaskNumber = service::task::TaskNumber;
   using Sequence = service::task::Sequence;
 
@@ -84,7 +84,7 @@ class Fleet final : public Workload {
     service::task::Verdict reported = {};
   };
   struct Worker {
-    LifeId life = {};
+    IncarnationId life = {};
     std::string name = {};
     std::string_view pool = {};
     uint64_t cpu = 1;
@@ -105,29 +105,30 @@ class Fleet final : public Workload {
   void follow(uint64_t number);
   void on_events(uint64_t number, const service::task::EventPage& page);
   void audit(uint64_t number, uint64_t after);
-  void check_proof(Run& run, const service::task::Proof& proof,
-                   std::map<TaskNumber, service::task::Proof>& proofs);
+  void check_proof(Run& run, const service::task::AuditEntry& proof,
+                   std::map<TaskNumber, service::task::AuditEntry>& proofs);
 
   void begin(Worker& worker);
   void disturb(Worker& worker);
   void enlist(Worker& worker);
   void request_tasks(Worker& worker);
-  void on_taken(Worker& worker, const service::task::Taken& taken, Index at);
+  void on_taken(Worker& worker, const service::task::LeaseResult& taken, Index at);
   void check_locks(const Worker& worker, const Attempt& attempt);
   [[nodiscard]] bool is_registered(const Worker& worker) const;
   void stop_process(Worker& worker, const Attempt& attempt);
   void confirm_stop(const Worker& worker, const Attempt& attempt);
   void beat(Worker& worker);
-  void on_beat(Worker& worker, Instant sent, const Result<service::task::Beaten>& beaten, Index at);
+  void on_beat(Worker& worker, Instant sent, const Result<service::task::HeartbeatResult>& beaten,
+               Index at);
   void check_living(const Worker& worker, const std::vector<Attempt>& living, Index at);
   void finish(Worker& worker, const Attempt& attempt);
   void report(Worker& worker);
-  void on_fate(const Named& attempt, service::task::Fate fate, Index at);
+  void on_fate(const AttemptKey& attempt, service::task::Disposition fate, Index at);
   // Exempts the worker's attempts from the checks that assume it still owns their tasks, because
   // the cluster may have given those tasks to other workers.
   void doubt(const Worker& worker);
 
-  [[nodiscard]] Task& task_of(const Named& attempt);
+  [[nodiscard]] Task& task_of(const AttemptKey& attempt);
   // Schedules the action to run in the worker's process after `delay`. The action is dropped if the
   // worker dies, and postponed while the worker is stalled.
   void later(const Worker& worker, Duration delay, World::Action action) {
@@ -136,8 +137,8 @@ class Fleet final : public Workload {
 
   std::vector<Worker> workers_;
   std::map<uint64_t, Run> runs_;  // by run number, which is also the run's name
-  std::map<Named, Lease> leases_;
-  std::map<uint64_t, std::map<TaskNumber, service::task::Proof>> proofs_;
+  std::map<AttemptKey, Lease> leases_;
+  std::map<uint64_t, std::map<TaskNumber, service::task::AuditEntry>> proofs_;
 };
 
 }  // namespace quorate::sim

@@ -18,9 +18,9 @@ namespace lock = service::lock;
 // ";", happen one second apart, and use domain 2. An event is one of:
 //   OWNER TOKEN LOCK...   a grant; the prefix "r:" marks a shared lock, "p:" permits
 //   OWNER lost SECONDS    a request sent SECONDS ago reports that the owner's lease is lost
-Given::Kind tell(const std::string& story) {
-  Given given;
-  Given::Kind last = Given::Kind::kNew;
+TokenChecker::Kind tell(const std::string& story) {
+  TokenChecker given;
+  TokenChecker::Kind last = TokenChecker::Kind::kNew;
   Instant now;
   std::istringstream lines(story);
   for (std::string line; std::getline(lines, line, ';');) {
@@ -54,12 +54,12 @@ Given::Kind tell(const std::string& story) {
 struct GivenRow {
   const char* name;
   const char* story;
-  Given::Kind kind;
+  TokenChecker::Kind kind;
 };
 
-constexpr Given::Kind kNew = Given::Kind::kNew;
-constexpr Given::Kind kEntered = Given::Kind::kEntered;
-constexpr Given::Kind kTwice = Given::Kind::kTwice;
+constexpr TokenChecker::Kind kNew = TokenChecker::Kind::kNew;
+constexpr TokenChecker::Kind kEntered = TokenChecker::Kind::kEntered;
+constexpr TokenChecker::Kind kTwice = TokenChecker::Kind::kTwice;
 
 const GivenRow kGivenRows[] = {
     {"each has its own", "a 1 x; b 2 x; a 3 y", kNew},
@@ -101,7 +101,7 @@ TEST(token_checker, tokens_are_classified_as_new_reentered_or_granted_twice) {
 
 TEST(token_checker, an_owner_reenters_its_held_locks_and_gets_a_new_token_for_the_rest) {
   const auto story = [](bool is_lost, bool is_taken) {
-    Given given;
+    TokenChecker given;
     lock::Acquire asked{.who = {lock::DomainId(2), "a"}, .items = {{.name = "x"}}};
     EXPECT_EQ(given.note(GroupId(1), asked, Token(1), Instant()), kNew);
     if (is_lost) {
@@ -122,7 +122,7 @@ TEST(token_checker, an_owner_reenters_its_held_locks_and_gets_a_new_token_for_th
 }
 
 TEST(token_checker, groups_have_tokens_of_their_own) {
-  Given given;
+  TokenChecker given;
   const lock::Acquire asked{.who = {lock::DomainId(1), "a"}, .items = {{.name = "x"}}};
   EXPECT_EQ(given.note(GroupId(1), asked, Token(1), Instant()), kNew);
   EXPECT_EQ(given.note(GroupId(2), asked, Token(1), Instant()), kNew);

@@ -10,7 +10,7 @@ namespace quorate::sim {
 namespace {
 
 namespace stream = service::stream;
-using stream::Outcome;
+using stream::AttemptOutcome;
 
 constexpr std::string_view kJobPools[] = {"near", "far"};
 constexpr uint64_t kSteadyNames = 4;
@@ -28,10 +28,10 @@ std::string state_of(Token token, uint64_t number) {
 
 }  // namespace
 
-Jobs::Jobs(Cluster& cluster)
+StreamWorkload::StreamWorkload(Cluster& cluster)
     : Workload(cluster, cluster.plan().stream_workers), workers_(cluster.plan().stream_workers) {}
 
-void Jobs::start() {
+void StreamWorkload::start() {
   for (size_t i = 0; i < workers_.size(); ++i) {
     workers_[i].pool = kJobPools[i % std::size(kJobPools)];
     begin(workers_[i]);
@@ -42,7 +42,7 @@ void Jobs::start() {
   }
 }
 
-void Jobs::stop() {
+void StreamWorkload::stop() {
   stopped_ = true;
   for (const Worker& worker : workers_) {
     world_.resume(worker.life);
@@ -54,7 +54,7 @@ void Jobs::stop() {
 // Submits a random job. Names of the form "steady-N" are reused, whereas each "brief-N" is unique.
 // Only jobs with unique names are ever cancelled, because a delayed Cancel request could otherwise
 // cancel a later job with the same name.
-void Jobs::submit() {
+void StreamWorkload::submit() {
   if (stopped_) {
     return;
   }
@@ -79,7 +79,7 @@ void Jobs::submit() {
   via->api().call(
       stream::Submit{.job = job.name, .script = script, .pool = job.pool, .failures_max = 1'000},
       {.timeout = kJobTimeout},
-      [this, number](const Result<stream::Submitted>& submitted, const state::Origin&) {
+      [this, number](const Result<stream::SubmitResult>& submitted, const state::AnswerOrigin&) {
         if (submitted.ok()) {
           jobs_.at(number).is_submitted = true;
           world_.count("stream_submitted");
@@ -89,7 +89,7 @@ void Jobs::submit() {
       });
 }
 
-void Jobs::cancel() {
+void StreamWorkload::cancel() {
   if (stopped_) {
     return;
   }
@@ -101,7 +101,7 @@ void Jobs::cancel() {
         prng_.bernoulli(1, 3)) {
       job.may_have_ended = true;
       via->api().call(stream::Cancel{job.name, job.pool}, {.timeout = kJobTimeout},
-                      [this](const Result<stream::Ended>& ended, const state::Origin&) {
+                      [this](const Result<stream::EndResult>& ended, const state::AnswerOrigin&) {
                         world_.count(ended.ok() ? "stream_cancelled" : "stream_not_cancelled");
                       });
       return;
@@ -112,7 +112,7 @@ void Jobs::cancel() {
 // ---- workers ------------------------------------------------------------------------------------
 
 // Starts a worker process with a unique name.
-void Jobs::begin(Worker& worker) {
+void StreamWorkload::begin(Worker& worker) {
   const std::string_view pool = worker.pool;
   worker = Worker{.life = world_.begin_life(),
                   .name = "worker-" + std::to_string(++last_life_),
@@ -129,14 +129,14 @@ void Jobs::begin(Worker& worker) {
 
 // Injects a worker failure: the worker either stalls for longer than its lease, or exits with or
 // without notifying the cluster.
-void Jobs::disturb(Worker& worker) {
+void StreamWorkload::disturb(Worker& worker) {
   if (stopped_) {
     return;
   }
   const uint64_t choice = prng_.below(3);
   if (choice == 0) {
     world_.count("stream_stalled");
-    const LifeId life = worker.life;
+    const IncarnationId life = worker.life;
     world_.pause(life);
     world_.after(worker.lease * prng_.between(1, 3), [this, life] { world_.resume(life); });
     later(worker, Duration::millis(prng_.between(1'000, 5'000)),
@@ -147,7 +147,7 @@ void Jobs::disturb(Worker& worker) {
   if (StreamFrontend* const via = any_frontend<StreamFrontend>(node);
       choice == 1 && via != nullptr) {
     via->api().call(stream::Leave{worker.name, worker.pool}, {.timeout = kJobTimeout},
-                    [this](const Result<stream::Left>& left, const state::Origin&) {
+                    [this](const Result<stream::LeaveResult>& left, const state::AnswerOrigin&) {
                       world_.count(left.ok() ? "stream_left" : "stream_left_unheard");
                     });
   }
@@ -155,7 +155,7 @@ void Jobs::disturb(Worker& worker) {
   begin(worker);
 }
 
-void Jobs::request_jobs(Worker& worker) {
+void StreamWorkload::request_jobs(Worker& worker) {
   NodeId node;
   StreamFrontend* const via = any_frontend<StreamFrontend>(node);
   if (via == nullptr || worker.attempts.size() >= worker.slots) {
@@ -164,10 +164,10 @@ void Jobs::request_jobs(Worker& worker) {
   }
   const auto heard = std::make_shared<bool>(false);
   const uint64_t wait = via->api().call(
-      stream::Take{worker.name, worker.pool, worker.slots, worker.lease},
+      stream::LeaseJobs{worker.name, worker.pool, worker.slots, worker.lease},
       {.timeout = kJobTimeout, .until = world_.now() + Duration::millis(prng_.between(0, 1'000))},
-      [this, &worker, heard, life = worker.life](const Result<stream::Taken>& taken,
-                                                 const state::Origin&) {
+      [this, &worker, heard, life = worker.life](const Result<stream::LeasedJobs>& taken,
+                                                 const state::AnswerOrigin&) {
         if (!world_.alive(life) || std::exchange(*heard, true)) {
           return;
         }
@@ -188,7 +188,7 @@ void Jobs::request_jobs(Worker& worker) {
   });
 }
 
-void Jobs::on_taken(Worker& worker, const stream::Taken& taken) {
+void StreamWorkload::on_taken(Worker& worker, const stream::LeasedJobs& taken) {
   for (const stream::Assignment& given : taken.jobs) {
     uint64_t number = 0;
     if (!read_whole(given.script, number) || !jobs_.contains(number) ||
@@ -207,24 +207,25 @@ void Jobs::on_taken(Worker& worker, const stream::Taken& taken) {
   }
 }
 
-void Jobs::beat(Worker& worker) {
+void StreamWorkload::beat(Worker& worker) {
   later(worker, worker.lease / 5, [this, &worker] { beat(worker); });
   NodeId node;
   StreamFrontend* const via = any_frontend<StreamFrontend>(node);
   if (via == nullptr) {
     return;
   }
-  const Beat beat{.sent = world_.now(), .heard = worker.heard};
-  via->api().call(stream::Beat{worker.name, worker.pool}, {.timeout = kRepeat},
-                  [this, &worker, life = worker.life, beat](const Result<stream::Beaten>& beaten,
-                                                            const state::Origin&) {
+  const HeartbeatTimes beat{.sent = world_.now(), .heard = worker.heard};
+  via->api().call(stream::Heartbeat{worker.name, worker.pool}, {.timeout = kRepeat},
+                  [this, &worker, life = worker.life, beat](
+                      const Result<stream::HeartbeatResult>& beaten, const state::AnswerOrigin&) {
                     if (world_.alive(life) && !world_.paused(life)) {
                       on_beat(worker, beat, beaten);
                     }
                   });
 }
 
-void Jobs::on_beat(Worker& worker, const Beat& beat, const Result<stream::Beaten>& beaten) {
+void StreamWorkload::on_beat(Worker& worker, const HeartbeatTimes& beat,
+                             const Result<stream::HeartbeatResult>& beaten) {
   if (!beaten.ok()) {
     if (beaten.status().code() != Code::kNotFound) {
       return;
@@ -240,7 +241,7 @@ void Jobs::on_beat(Worker& worker, const Beat& beat, const Result<stream::Beaten
   }
   worker.heard = std::max(worker.heard, beat.sent);
   std::map<Token, Instant> missing;
-  for (const stream::Beaten::Job& job : beaten->jobs) {
+  for (const stream::HeartbeatResult::Job& job : beaten->jobs) {
     if (worker.attempts.contains(job.token)) {
       continue;
     }
@@ -262,32 +263,33 @@ void Jobs::on_beat(Worker& worker, const Beat& beat, const Result<stream::Beaten
   });
 }
 
-void Jobs::return_job(Worker& worker, std::string_view job, Token token) {
+void StreamWorkload::return_job(Worker& worker, std::string_view job, Token token) {
   NodeId node;
   if (StreamFrontend* const via = any_frontend<StreamFrontend>(node)) {
-    via->api().call(stream::End{worker.name, worker.pool, job, token, Outcome::kReturned, {}},
-                    {.timeout = kJobTimeout},
-                    [this](const Result<stream::Ended>& ended, const state::Origin&) {
-                      world_.count(ended.ok() ? "stream_returned" : "stream_not_returned");
-                    });
+    via->api().call(
+        stream::EndAttempt{worker.name, worker.pool, job, token, AttemptOutcome::kReturned, {}},
+        {.timeout = kJobTimeout},
+        [this](const Result<stream::EndResult>& ended, const state::AnswerOrigin&) {
+          world_.count(ended.ok() ? "stream_returned" : "stream_not_returned");
+        });
   }
 }
 
 // ---- attempts -----------------------------------------------------------------------------------
 
-void Jobs::work(Worker& worker, Token token) {
+void StreamWorkload::work(Worker& worker, Token token) {
   const auto attempt = worker.attempts.find(token);
   if (attempt == worker.attempts.end()) {
     return;
   }
   Job& job = jobs_.at(attempt->second.job);
   if (job.is_hopeless) {
-    end(worker, token, Outcome::kHopeless);
+    end(worker, token, AttemptOutcome::kHopeless);
   } else if (attempt->second.complete >= job.length) {
-    end(worker, token, Outcome::kFinished);
+    end(worker, token, AttemptOutcome::kFinished);
   } else if (job.failures < kFailuresPerJobMax && prng_.bernoulli(1, 20)) {
     ++job.failures;
-    end(worker, token, Outcome::kBroken);
+    end(worker, token, AttemptOutcome::kBroken);
   } else {
     // Sometimes send two checkpoints at once, without waiting for the first response.
     const uint64_t count = prng_.bernoulli(1, 4) ? 2 : 1;
@@ -301,7 +303,7 @@ void Jobs::work(Worker& worker, Token token) {
 
 // Reports checkpoint `number` to the cluster as complete. Retries until the cluster acknowledges it
 // or the worker has lost the job.
-void Jobs::complete(Worker& worker, Token token, uint64_t number) {
+void StreamWorkload::complete(Worker& worker, Token token, uint64_t number) {
   const auto attempt = worker.attempts.find(token);
   if (attempt == worker.attempts.end() || attempt->second.complete >= number) {
     return;
@@ -315,15 +317,15 @@ void Jobs::complete(Worker& worker, Token token, uint64_t number) {
   const uint64_t of = attempt->second.job;
   const std::string state = state_of(token, number);
   via->api().call(
-      stream::Complete{.worker = worker.name,
-                       .pool = worker.pool,
-                       .job = jobs_.at(of).name,
-                       .token = token,
-                       .number = number,
-                       .state = state},
+      stream::CommitCheckpoint{.worker = worker.name,
+                               .pool = worker.pool,
+                               .job = jobs_.at(of).name,
+                               .token = token,
+                               .number = number,
+                               .state = state},
       {.timeout = kJobTimeout},
-      [=, this, &worker, life = worker.life](const Result<stream::Completed>& completed,
-                                             const state::Origin& origin) {
+      [=, this, &worker, life = worker.life](const Result<stream::CommitResult>& completed,
+                                             const state::AnswerOrigin& origin) {
         if (completed.ok()) {
           world_.count("stream_completed");
           note(of, {origin.index, token, number});
@@ -348,7 +350,7 @@ void Jobs::complete(Worker& worker, Token token, uint64_t number) {
       });
 }
 
-void Jobs::end(Worker& worker, Token token, Outcome outcome) {
+void StreamWorkload::end(Worker& worker, Token token, AttemptOutcome outcome) {
   const auto attempt = worker.attempts.find(token);
   if (attempt == worker.attempts.end()) {
     return;
@@ -361,16 +363,16 @@ void Jobs::end(Worker& worker, Token token, Outcome outcome) {
   }
   const Attempt ended = attempt->second;
   Job& job = jobs_.at(ended.job);
-  const bool is_last = outcome != Outcome::kBroken;
+  const bool is_last = outcome != AttemptOutcome::kBroken;
   job.may_have_ended |= is_last;
   via->api().call(
-      stream::End{worker.name, worker.pool, job.name, token, outcome, "no reason"},
+      stream::EndAttempt{worker.name, worker.pool, job.name, token, outcome, "no reason"},
       {.timeout = kJobTimeout},
-      [=, this, &worker, life = worker.life](const Result<stream::Ended>& answer,
-                                             const state::Origin& origin) {
+      [=, this, &worker, life = worker.life](const Result<stream::EndResult>& answer,
+                                             const state::AnswerOrigin& origin) {
         if (answer.ok()) {
           world_.count("stream_" +
-                       std::string(verb::kNamesOf<Outcome>[static_cast<size_t>(outcome)]));
+                       std::string(verb::kNamesOf<AttemptOutcome>[static_cast<size_t>(outcome)]));
           note(ended.job, {origin.index, token, ended.complete, is_last});
         }
         const bool is_over = answer.ok() || answer.status().code() == Code::kLeaseLost;
@@ -382,7 +384,7 @@ void Jobs::end(Worker& worker, Token token, Outcome outcome) {
 
 // ---- checks -------------------------------------------------------------------------------------
 
-void Jobs::note(uint64_t number, const Event& event) {
+void StreamWorkload::note(uint64_t number, const Event& event) {
   Job& job = jobs_.at(number);
   for (const Event& other : job.events) {
     if (other.at == event.at) {
@@ -403,7 +405,7 @@ void Jobs::note(uint64_t number, const Event& event) {
   job.events.push_back(event);
 }
 
-void Jobs::note_state(uint64_t number, uint64_t checkpoint, std::string_view state) {
+void StreamWorkload::note_state(uint64_t number, uint64_t checkpoint, std::string_view state) {
   Job& job = jobs_.at(number);
   const std::string& known = job.states.try_emplace(checkpoint, state).first->second;
   if (known != state) {
@@ -412,7 +414,7 @@ void Jobs::note_state(uint64_t number, uint64_t checkpoint, std::string_view sta
   }
 }
 
-std::string Jobs::active() {
+std::string StreamWorkload::active() {
   for (uint32_t group = 1; group <= cluster_.plan().groups; ++group) {
     const state::LocalRead here = newest(GroupId(group), state::ServiceId::kStream);
     const auto* const state = state::typed<stream::State>(here.machine);
@@ -433,7 +435,7 @@ std::string Jobs::active() {
 
 // Describes a job that is still active or was lost, or returns "" if there is none. A job counts as
 // lost if it disappeared although no worker or user asked to end it.
-std::string Jobs::unfinished() {
+std::string StreamWorkload::unfinished() {
   if (std::string active = this->active(); !active.empty()) {
     return active;
   }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Jobs: the workload for the stream service. Users submit jobs, and workers run them. Both use
-// random nodes.
+// StreamWorkload: the workload for the stream service. Users submit jobs, and workers run them.
+// Both use random nodes.
 //
 // A worker is a process outside the cluster. It waits for jobs, sends heartbeats, and completes one
 // checkpoint after the other; now and then it stalls, dies or leaves. Workers compute nothing: the
@@ -33,9 +33,9 @@ namespace quorate::sim {
 
 using StreamFrontend = VerbFrontend<service::stream::State>;
 
-class Jobs final : public Workload {
+class StreamWorkload final : public Workload {
  public:
-  explicit Jobs(Cluster& cluster);
+  explicit StreamWorkload(Cluster& cluster);
 
   void start() override;
   // After this call, no job is submitted and no worker is killed. Existing jobs keep running.
@@ -73,7 +73,7 @@ class Jobs final : public Workload {
     Instant since = {};
   };
   struct Worker {
-    LifeId life = {};
+    IncarnationId life = {};
     std::string name = {};
     std::string_view pool = {};
     uint64_t slots = 1;
@@ -85,7 +85,7 @@ class Jobs final : public Workload {
     std::map<Token, Instant> missing = {};
   };
 
-  struct Beat {
+  struct HeartbeatTimes {
     Instant sent;
     Instant heard;  // Worker::heard when this was sent
   };
@@ -96,12 +96,13 @@ class Jobs final : public Workload {
   void begin(Worker& worker);
   void disturb(Worker& worker);
   void request_jobs(Worker& worker);
-  void on_taken(Worker& worker, const service::stream::Taken& taken);
+  void on_taken(Worker& worker, const service::stream::LeasedJobs& taken);
   void beat(Worker& worker);
-  void on_beat(Worker& worker, const Beat& beat, const Result<service::stream::Beaten>& beaten);
+  void on_beat(Worker& worker, const HeartbeatTimes& beat,
+               const Result<service::stream::HeartbeatResult>& beaten);
   void work(Worker& worker, Token token);
   void complete(Worker& worker, Token token, uint64_t number);
-  void end(Worker& worker, Token token, service::stream::Outcome outcome);
+  void end(Worker& worker, Token token, service::stream::AttemptOutcome outcome);
   void return_job(Worker& worker, std::string_view job, Token token);
 
   void note(uint64_t job, const Event& event);

@@ -9,15 +9,15 @@
 
 namespace quorate::sim {
 
-void Fenced::write(LockFrontend& via, const LockKey& lock, Token token) {
-  Resource& resource = resources_[lock];
+void FencingChecker::write(LockFrontend& via, const LockKey& lock, Token token) {
+  FencedResource& resource = resources_[lock];
   resource.sent = std::max(resource.sent, token);
   const std::string key = "guarded-" + std::to_string(lock.first) + "-" + lock.second;
   const std::string value = std::to_string(token.value());
   via.kv().write(
       kv::Put{.key = key, .value = value},
       {.timeout = Duration::seconds(1), .fence = {verb::DomainId(lock.first), lock.second, token}},
-      [this, lock, token](const Result<kv::Written>& written, const state::Origin&) {
+      [this, lock, token](const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
         if (written.ok()) {
           on_written(lock, token, written->revision);
         } else if (written.status().code() == Code::kPreconditionFailed) {
@@ -26,7 +26,7 @@ void Fenced::write(LockFrontend& via, const LockKey& lock, Token token) {
       });
 }
 
-void Fenced::on_written(const LockKey& lock, Token token, Revision revision) {
+void FencingChecker::on_written(const LockKey& lock, Token token, Revision revision) {
   world_.count("lock_fenced_write");
   std::map<Revision, Token>& written = resources_[lock].written;
   const auto here = written.emplace(revision, token).first;
@@ -38,7 +38,7 @@ void Fenced::on_written(const LockKey& lock, Token token, Revision revision) {
   }
 }
 
-void Fenced::on_refused(const LockKey& lock, Token token) {
+void FencingChecker::on_refused(const LockKey& lock, Token token) {
   world_.count("lock_fenced_off");
   if (token >= resources_[lock].sent && complaint_.empty()) {
     complaint_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
@@ -49,7 +49,8 @@ void Fenced::on_refused(const LockKey& lock, Token token) {
 using service::lock::Acquire;
 using service::lock::Mode;
 
-Given::Kind Given::note(GroupId group, const Acquire& asked, Token token, Instant now) {
+TokenChecker::Kind TokenChecker::note(GroupId group, const Acquire& asked, Token token,
+                                      Instant now) {
   if (!tokens_[group].insert(token).second) {
     if (may_have_entered(asked, token)) {
       return Kind::kEntered;
@@ -63,7 +64,7 @@ Given::Kind Given::note(GroupId group, const Acquire& asked, Token token, Instan
   return Kind::kNew;
 }
 
-void Given::lost(const std::string& owner, uint32_t domain, Instant asked) {
+void TokenChecker::lost(const std::string& owner, uint32_t domain, Instant asked) {
   for (auto& [key, tokens] : told_) {
     for (auto& [token, told] : tokens) {
       const bool is_meant = key.first == domain && told.owner == owner && told.at <= asked;
@@ -72,7 +73,7 @@ void Given::lost(const std::string& owner, uint32_t domain, Instant asked) {
   }
 }
 
-bool Given::was_entered(const Acquire& asked, const Acquire::Item& item, Token token) const {
+bool TokenChecker::was_entered(const Acquire& asked, const Acquire::Item& item, Token token) const {
   const auto found = told_.find(LockKey(asked.who.domain.value(), std::string(item.name)));
   if (found == told_.end() || item.mode == Mode::kPermits) {
     return false;
@@ -84,7 +85,7 @@ bool Given::was_entered(const Acquire& asked, const Acquire::Item& item, Token t
   return own != tokens.rend() && has_still(tokens, std::prev(own.base()));
 }
 
-bool Given::may_have_entered(const Acquire& asked, Token token) const {
+bool TokenChecker::may_have_entered(const Acquire& asked, Token token) const {
   bool is_of_one = false;
   for (const Acquire::Item& item : asked.items) {
     const auto found = told_.find(LockKey(asked.who.domain.value(), std::string(item.name)));
@@ -109,10 +110,10 @@ bool Given::may_have_entered(const Acquire& asked, Token token) const {
 // - The same owner upgraded from shared to exclusive, which replaces the token.
 // Other grants to the same owner prove nothing: an owner that still holds the lock gets a new token
 // when it re-acquires the lock together with another lock.
-bool Given::has_still(const Tokens& tokens, Tokens::const_iterator own) {
-  const Told& mine = own->second;
+bool TokenChecker::has_still(const Tokens& tokens, Tokens::const_iterator own) {
+  const ObservedGrant& mine = own->second;
   return !mine.is_over && std::none_of(std::next(own), tokens.end(), [&](const auto& entry) {
-    const Told& later = entry.second;
+    const ObservedGrant& later = entry.second;
     const bool excludes = later.mode == Mode::kExclusive || mine.mode == Mode::kExclusive;
     return excludes && (later.owner != mine.owner || mine.mode == Mode::kShared);
   });
@@ -137,7 +138,7 @@ bool exclude(const lock::Acquire::Item& one, const lock::Acquire::Item& other) {
 
 }  // namespace
 
-Locks::Locks(Cluster& cluster)
+LockWorkload::LockWorkload(Cluster& cluster)
     : Workload(cluster, cluster.plan().lock_clients),
       fenced_(world_),
       clients_(cluster.plan().lock_clients) {
@@ -146,7 +147,7 @@ Locks::Locks(Cluster& cluster)
   }
 }
 
-void Locks::start() {
+void LockWorkload::start() {
   for (Client& client : clients_) {
     rest(client);
   }
@@ -155,7 +156,7 @@ void Locks::start() {
   }
 }
 
-void Locks::rest(Client& client) {
+void LockWorkload::rest(Client& client) {
   client.resting = true;
   client.held.clear();
   client.parted.clear();
@@ -169,7 +170,7 @@ void Locks::rest(Client& client) {
   });
 }
 
-void Locks::begin(Client& client) {
+void LockWorkload::begin(Client& client) {
   client.resting = false;
   client.owner = "c" + std::to_string(client.number) + "." + std::to_string(client.session);
   client.lease = Duration::millis(prng_.between(1'000, 3'000));
@@ -180,7 +181,7 @@ void Locks::begin(Client& client) {
   step(client);
 }
 
-LockFrontend* Locks::frontend(Client& client) {
+LockFrontend* LockWorkload::frontend(Client& client) {
   if (!cluster_.running(client.node) || cluster_.is_paused(client.node)) {
     client.node = cluster_.any_entry_node(prng_);
   }
@@ -192,7 +193,7 @@ LockFrontend* Locks::frontend(Client& client) {
 
 // ---- leases ------------------------------------------------------------------------------------
 
-void Locks::beat(Client& client, uint64_t session) {
+void LockWorkload::beat(Client& client, uint64_t session) {
   if (client.session != session || client.resting || client.silent) {
     return;
   }
@@ -204,7 +205,7 @@ void Locks::beat(Client& client, uint64_t session) {
     }
     via->api().call(lock::Renew{{lock::DomainId(domain), client.owner}}, {},
                     [this, &client, session, domain = domain, sent = world_.now()](
-                        const Result<lock::Owned>& answer, const state::Origin&) {
+                        const Result<lock::OwnerLease>& answer, const state::AnswerOrigin&) {
                       if (client.session == session) {
                         on_beat(client, domain, sent, answer.status());
                       }
@@ -212,20 +213,20 @@ void Locks::beat(Client& client, uint64_t session) {
   }
 }
 
-void Locks::on_beat(Client& client, uint32_t domain, Instant sent, const Status& status) {
+void LockWorkload::on_beat(Client& client, uint32_t domain, Instant sent, const Status& status) {
   if (!status.ok() && status.code() != Code::kLeaseLost) {
     return;
   }
   if (!status.ok()) {
     check_lease(client, domain, sent);
-    std::erase_if(client.held, [&](const Held& held) { return held.key.first == domain; });
+    std::erase_if(client.held, [&](const HeldLock& held) { return held.key.first == domain; });
     given_.lost(client.owner, domain, sent);
     world_.count("lock_owner_lost");
     return;
   }
   world_.count("lock_heartbeat");
   renew(client, domain, sent);
-  for (const Held& held : client.held) {
+  for (const HeldLock& held : client.held) {
     if (held.key.first == domain) {
       check_belief(client, held);
     }
@@ -235,8 +236,8 @@ void Locks::on_beat(Client& client, uint32_t domain, Instant sent, const Status&
 // Checks that the server did not expire a lease too early. Called when a heartbeat has failed with
 // lease_lost. That response is wrong if the client held a lock when it sent the heartbeat, and the
 // lease is still valid by the client's own clock.
-void Locks::check_lease(const Client& client, uint32_t domain, Instant sent) {
-  for (const Held& held : client.held) {
+void LockWorkload::check_lease(const Client& client, uint32_t domain, Instant sent) {
+  for (const HeldLock& held : client.held) {
     if (held.key.first == domain && held.since <= sent && believes(client, held)) {
       complain(client.owner + " lost " + held.key.second + " of domain " + std::to_string(domain) +
                " before its lease expired");
@@ -247,25 +248,25 @@ void Locks::check_lease(const Client& client, uint32_t domain, Instant sent) {
 // Extends the client's view of its lease after a successful request. If the lease had already
 // expired, the client forgets its old locks. The success does not prove that they survived: the
 // server may have expired the owner, and then recreated it for the client's next acquire.
-void Locks::renew(Client& client, uint32_t domain, Instant sent) {
+void LockWorkload::renew(Client& client, uint32_t domain, Instant sent) {
   Instant& until = client.valid[domain];
   if (world_.now() >= until) {
-    std::erase_if(client.held, [&](const Held& held) { return held.key.first == domain; });
+    std::erase_if(client.held, [&](const HeldLock& held) { return held.key.first == domain; });
   }
   until = std::max(until, sent + client.lease);
 }
 
-bool Locks::believes(const Client& client, const Held& held) const {
+bool LockWorkload::believes(const Client& client, const HeldLock& held) const {
   const auto until = client.valid.find(held.key.first);
   return !client.resting && until != client.valid.end() && world_.now() < until->second;
 }
 
-void Locks::check_belief(const Client& client, const Held& held) {
+void LockWorkload::check_belief(const Client& client, const HeldLock& held) {
   if (!believes(client, held)) {
     return;
   }
   for (const Client& other : clients_) {
-    for (const Held& theirs : other.held) {
+    for (const HeldLock& theirs : other.held) {
       const bool excludes = is_exclusive(held.mode) || is_exclusive(theirs.mode);
       if (&other != &client && theirs.key == held.key && excludes && believes(other, theirs)) {
         complain(client.owner + " and " + other.owner + " both hold " + held.key.second +
@@ -277,7 +278,7 @@ void Locks::check_belief(const Client& client, const Held& held) {
 
 // ---- steps -------------------------------------------------------------------------------------
 
-void Locks::step(Client& client) {
+void LockWorkload::step(Client& client) {
   const uint64_t step = ++client.step;
   if (stopped_ || client.steps_left-- <= 0) {
     if (prng_.bernoulli(1, 6)) {
@@ -295,9 +296,9 @@ void Locks::step(Client& client) {
                });
 }
 
-void Locks::write(Client& client) {
+void LockWorkload::write(Client& client) {
   LockFrontend* const via = frontend(client);
-  for (const Held& held : client.held) {
+  for (const HeldLock& held : client.held) {
     if (via != nullptr && held.mode == lock::Mode::kExclusive && prng_.bernoulli(1, 2)) {
       fenced_.write(*via, held.key, held.token);
     }
@@ -307,21 +308,21 @@ void Locks::write(Client& client) {
 // Provokes a race in which another client is granted lock A just as this client begins to wait for
 // lock B. The client releases A, and requests B as soon as the release is acknowledged. It cannot
 // request B first, because the workload's checks assume that a waiting owner releases nothing.
-void Locks::part_with_one(Client& client) {
+void LockWorkload::part_with_one(Client& client) {
   LockFrontend* const via = frontend(client);
   if (via == nullptr) {
     go_on(client);
     return;
   }
   const size_t at = prng_.below(client.held.size());
-  const Held held = client.held[at];
+  const HeldLock held = client.held[at];
   const lock::OwnerRef who{lock::DomainId(held.key.first), client.owner};
   const uint64_t step = ++client.step;
   client.held.erase(client.held.begin() + static_cast<std::ptrdiff_t>(at));
   client.parted.insert(held.key);
   via->api().call(
       lock::Release{who, held.key.second, 0, held.token}, {.timeout = Duration::seconds(1)},
-      [this, &client, step](const Result<lock::Released>& answer, const state::Origin&) {
+      [this, &client, step](const Result<lock::ReleaseResult>& answer, const state::AnswerOrigin&) {
         if (client.step == step && answer.ok()) {
           world_.count("lock_parted_with");
           go_on(client);
@@ -334,7 +335,7 @@ void Locks::part_with_one(Client& client) {
   });
 }
 
-void Locks::use(Client& client) {
+void LockWorkload::use(Client& client) {
   write(client);
   if (!client.held.empty() && prng_.bernoulli(1, 3)) {
     part_with_one(client);
@@ -343,10 +344,10 @@ void Locks::use(Client& client) {
   }
 }
 
-void Locks::go_on(Client& client) {
-  const auto shared = std::find_if(client.held.begin(), client.held.end(), [](const Held& held) {
-    return held.mode == lock::Mode::kShared;
-  });
+void LockWorkload::go_on(Client& client) {
+  const auto shared =
+      std::find_if(client.held.begin(), client.held.end(),
+                   [](const HeldLock& held) { return held.mode == lock::Mode::kShared; });
   if (shared != client.held.end() && prng_.bernoulli(1, 4)) {
     client.is_upgrade = true;
     client.names = {shared->key.second};
@@ -359,8 +360,8 @@ void Locks::go_on(Client& client) {
   ask(client, prng_.bernoulli(1, 5) ? Duration() : Duration::millis(prng_.between(200, 3'000)));
 }
 
-void Locks::choose(Client& client) {
-  const Plan& plan = cluster_.plan();
+void LockWorkload::choose(Client& client) {
+  const SimulationPlan& plan = cluster_.plan();
   client.is_upgrade = false;
   client.names.clear();
   client.asked = {};
@@ -375,10 +376,10 @@ void Locks::choose(Client& client) {
     } else {
       name = "lock-" + std::to_string(prng_.below(plan.locks));
     }
-    const bool is_had = client.parted.contains(LockKey(domain, name)) ||
-                        std::any_of(client.held.begin(), client.held.end(), [&](const Held& held) {
-                          return held.key == LockKey(domain, name);
-                        });
+    const bool is_had =
+        client.parted.contains(LockKey(domain, name)) ||
+        std::any_of(client.held.begin(), client.held.end(),
+                    [&](const HeldLock& held) { return held.key == LockKey(domain, name); });
     if (!is_had &&
         std::find(client.names.begin(), client.names.end(), name) == client.names.end()) {
       client.names.push_back(name);
@@ -397,7 +398,7 @@ void Locks::choose(Client& client) {
   }
 }
 
-void Locks::ask(Client& client, Duration wait) {
+void LockWorkload::ask(Client& client, Duration wait) {
   LockFrontend* const via = frontend(client);
   if (client.asked.items.empty() || via == nullptr) {
     step(client);
@@ -417,8 +418,8 @@ void Locks::ask(Client& client, Duration wait) {
   world_.count("lock_asked");
   note(client, client.is_upgrade ? "upgrades" : "asks for");
   const verb::CallOptions options = {.timeout = Duration::seconds(1)};
-  const auto on_end = [this, &client, step](const Result<lock::Acquired>& answer,
-                                            const state::Origin& origin) {
+  const auto on_end = [this, &client, step](const Result<lock::AcquireResult>& answer,
+                                            const state::AnswerOrigin& origin) {
     if (client.step == step) {
       on_answer(client, answer, origin);
     }
@@ -444,8 +445,8 @@ void Locks::ask(Client& client, Duration wait) {
   });
 }
 
-void Locks::on_answer(Client& client, const Result<lock::Acquired>& answer,
-                      const state::Origin& origin) {
+void LockWorkload::on_answer(Client& client, const Result<lock::AcquireResult>& answer,
+                             const state::AnswerOrigin& origin) {
   if (answer.ok()) {
     granted(client, answer->token);
     return;
@@ -456,7 +457,7 @@ void Locks::on_answer(Client& client, const Result<lock::Acquired>& answer,
     judge_deadlock(client, status, origin);
   }
   const bool is_known =
-      row_of(status.code()).retry == Retry::kNo && status.code() != Code::kLeaseLost;
+      row_of(status.code()).retry == RetrySafety::kNo && status.code() != Code::kLeaseLost;
   if (is_known) {
     step(client);
   } else {
@@ -464,7 +465,7 @@ void Locks::on_answer(Client& client, const Result<lock::Acquired>& answer,
   }
 }
 
-void Locks::granted(Client& client, Token token) {
+void LockWorkload::granted(Client& client, Token token) {
   const uint32_t domain = client.asked.who.domain.value();
   const bool is_first = is_given_first(client, token);
   if (is_first) {
@@ -482,7 +483,7 @@ void Locks::granted(Client& client, Token token) {
     }
     Token& greatest = told_[key].greatest;
     greatest = std::max(greatest, token);
-    std::erase_if(client.held, [&](const Held& held) { return held.key == key; });
+    std::erase_if(client.held, [&](const HeldLock& held) { return held.key == key; });
     client.held.push_back({key, item.mode, token, world_.now()});
     check_belief(client, client.held.back());
   }
@@ -492,24 +493,24 @@ void Locks::granted(Client& client, Token token) {
 // Checks that fencing tokens are unique, and returns true if this token is new. A token may repeat
 // only if the client has re-acquired a lock that it still holds. Such a request must not have been
 // queued, unless it asked for more permits of a semaphore.
-bool Locks::is_given_first(const Client& client, Token token) {
+bool LockWorkload::is_given_first(const Client& client, Token token) {
   const GroupId group = group_of(client.asked.who.domain.value());
-  const Given::Kind kind = given_.note(group, client.asked, token, world_.now());
+  const TokenChecker::Kind kind = given_.note(group, client.asked, token, world_.now());
   const bool may_wait =
       std::any_of(client.asked.items.begin(), client.asked.items.end(),
                   [](const lock::Acquire::Item& it) { return it.mode == lock::Mode::kPermits; });
   const bool is_entered =
-      kind == Given::Kind::kEntered && (may_wait || client.queued == Instant::never());
-  if (kind != Given::Kind::kNew && !is_entered) {
+      kind == TokenChecker::Kind::kEntered && (may_wait || client.queued == Instant::never());
+  if (kind != TokenChecker::Kind::kNew && !is_entered) {
     complain(client.owner + " got a fencing token that had already been granted");
   }
-  return kind == Given::Kind::kNew;
+  return kind == TokenChecker::Kind::kNew;
 }
 
 // Checks fairness: if client A was already queued when client B sent a conflicting request, A must
 // get the smaller token. B's response may arrive before A's, so B's token is saved in A's
 // `overtakers`, and compared when A receives its own token.
-void Locks::check_fair(const Client& client, Token token) {
+void LockWorkload::check_fair(const Client& client, Token token) {
   for (const auto& [number, theirs] : client.overtakers) {
     if (theirs < token) {
       complain("c" + std::to_string(number) + " overtook " + client.owner +
@@ -536,12 +537,12 @@ void Locks::check_fair(const Client& client, Token token) {
   }
 }
 
-void Locks::give_back(Client& client) {
+void LockWorkload::give_back(Client& client) {
   if (LockFrontend* const via = frontend(client)) {
-    const auto heard_by_nobody = [](const auto&, const state::Origin&) {};
+    const auto heard_by_nobody = [](const auto&, const state::AnswerOrigin&) {};
     // Release some locks by name, without a token. The client may have lost them by now, and the
     // release must not affect the next holder.
-    for (const Held& held : client.held) {
+    for (const HeldLock& held : client.held) {
       const lock::OwnerRef who{lock::DomainId(held.key.first), client.owner};
       if (prng_.bernoulli(1, 2)) {
         via->api().call(lock::Release{who, held.key.second, 0, {}}, {}, heard_by_nobody);
@@ -549,7 +550,7 @@ void Locks::give_back(Client& client) {
     }
     for (const auto& [domain, until] : client.valid) {
       const lock::OwnerRef who{lock::DomainId(domain), client.owner};
-      via->api().call(lock::Close{who}, {}, heard_by_nobody);
+      via->api().call(lock::CloseOwner{who}, {}, heard_by_nobody);
     }
   }
   rest(client);
@@ -557,7 +558,7 @@ void Locks::give_back(Client& client) {
 
 // Simulates a client that stops its heartbeats for longer than its lease. It then writes under its
 // stale tokens, and either releases its locks late or never.
-void Locks::abandon(Client& client) {
+void LockWorkload::abandon(Client& client) {
   world_.count("lock_abandoned");
   client.silent = true;
   const uint64_t step = ++client.step;
@@ -576,18 +577,18 @@ void Locks::abandon(Client& client) {
 
 // ---- the end of the simulation ------------------------------------------------------------------
 
-bool Locks::has_fault(std::string_view kind) const {
+bool LockWorkload::has_fault(std::string_view kind) const {
   const std::vector<FaultRule>& faults = cluster_.plan().faults;
   return std::any_of(faults.begin(), faults.end(),
                      [&](const FaultRule& rule) { return rule.kind == kind; });
 }
 
-bool Locks::idle() { return clients_.empty() || unfinished().empty(); }
+bool LockWorkload::idle() { return clients_.empty() || unfinished().empty(); }
 
 // Describes what has not finished yet, such as locks left behind by clients that are gone. Such
 // locks are tolerated if the simulation injects clock jumps. After a jump, a group's time may stand
 // still until the clocks have caught up, and no lease expires meanwhile.
-std::string Locks::unfinished() {
+std::string LockWorkload::unfinished() {
   for (const Client& client : clients_) {
     if (!client.resting) {
       return client.owner + " has not ended";
@@ -606,7 +607,7 @@ std::string Locks::unfinished() {
   return "";
 }
 
-void Locks::note(const Client& client, const std::string& what) {
+void LockWorkload::note(const Client& client, const std::string& what) {
   if (!world_.tracing()) {
     return;
   }
@@ -630,7 +631,7 @@ constexpr Duration kWaitCheckInterval = Duration::millis(10);
 // simulations without faults and without added latency between zones.
 constexpr Duration kDeadlockMax = Duration::millis(100);
 
-void add(const lock::State& state, uint32_t domain, std::string_view name, Waits& waits) {
+void add(const lock::State& state, uint32_t domain, std::string_view name, DeadlockOracle& waits) {
   const lock::Answer answer = state.query(lock::Info{lock::DomainId(domain), name}, Stamp());
   if (const auto* const details = std::get_if<lock::LockDetails>(&answer)) {
     waits.add({domain, std::string(name)}, *details);
@@ -639,8 +640,8 @@ void add(const lock::State& state, uint32_t domain, std::string_view name, Waits
 
 // Returns the holders and waiters of all contended locks in a lock domain, read from one replica's
 // state.
-Waits waits_in(const lock::State& state, uint32_t domain) {
-  Waits waits;
+DeadlockOracle waits_in(const lock::State& state, uint32_t domain) {
+  DeadlockOracle waits;
   const lock::Answer answer = state.query(lock::List{.domain = lock::DomainId(domain)}, Stamp());
   for (const lock::LockSummary& summary : std::get<lock::LockPage>(answer).locks) {
     if (summary.waiters != 0) {
@@ -659,7 +660,7 @@ lock::Usage usage_of(const lock::State* state) {
 
 }  // namespace
 
-GroupId Locks::group_of(uint32_t domain) const {
+GroupId LockWorkload::group_of(uint32_t domain) const {
   for (const NodeId id : cluster_.ids()) {
     if (cluster_.running(id)) {
       return cluster_.frontend<LockFrontend>(id)->api().group_of(lock::DomainId(domain));
@@ -668,13 +669,13 @@ GroupId Locks::group_of(uint32_t domain) const {
   return GroupId(1);
 }
 
-const lock::State* Locks::state_of(GroupId group) {
+const lock::State* LockWorkload::state_of(GroupId group) {
   return state::typed<lock::State>(newest(group, state::ServiceId::kLock).machine);
 }
 
 // Records which owners are deadlocked. A deadlock can only arise when an owner begins to wait, so
 // the graph is computed only after the number of queued waits has changed.
-void Locks::after_event(NodeId id) {
+void LockWorkload::after_event(NodeId id) {
   const node::Node* const node = clients_.empty() ? nullptr : cluster_.node(id);
   if (node == nullptr) {
     return;
@@ -694,16 +695,16 @@ void Locks::after_event(NodeId id) {
     queued += usage_of(state_of(GroupId(number))).queued;
   }
   if (std::exchange(queued_, queued) != queued) {
-    Waits all;
-    for (const Waits& waits : waits_by_domain()) {
+    DeadlockOracle all;
+    for (const DeadlockOracle& waits : waits_by_domain()) {
       all.join(waits);
     }
     ever_stuck_.merge(all.stuck());
   }
 }
 
-std::vector<Waits> Locks::waits_by_domain() {
-  std::vector<Waits> found;
+std::vector<DeadlockOracle> LockWorkload::waits_by_domain() {
+  std::vector<DeadlockOracle> found;
   for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
     const lock::State* const state = state_of(GroupId(number));
     for (uint32_t domain = 0; domain < cluster_.plan().lock_domains; ++domain) {
@@ -715,12 +716,12 @@ std::vector<Waits> Locks::waits_by_domain() {
   return found;
 }
 
-void Locks::check_waits() {
+void LockWorkload::check_waits() {
   if (!fenced_.complaint().empty()) {
     complain(fenced_.complaint());
   }
-  Waits all;
-  for (const Waits& waits : waits_by_domain()) {
+  DeadlockOracle all;
+  for (const DeadlockOracle& waits : waits_by_domain()) {
     check_domain(waits);
     all.join(waits);
   }
@@ -728,7 +729,7 @@ void Locks::check_waits() {
   world_.after(kWaitCheckInterval, [this] { check_waits(); });
 }
 
-void Locks::check_domain(const Waits& waits) {
+void LockWorkload::check_domain(const DeadlockOracle& waits) {
   for (const auto& [owner, domain] : waits.all()) {
     for (Client& client : clients_) {
       if (client.owner == owner && client.queued == Instant::never() &&
@@ -746,7 +747,7 @@ void Locks::check_domain(const Waits& waits) {
   }
 }
 
-void Locks::check_cycles(const std::set<std::string>& owners) {
+void LockWorkload::check_cycles(const std::set<std::string>& owners) {
   std::map<std::pair<std::string, uint64_t>, Instant> since;
   for (const std::string& owner : owners) {
     const auto client = std::find_if(clients_.begin(), clients_.end(),
@@ -762,8 +763,8 @@ void Locks::check_cycles(const std::set<std::string>& owners) {
   stuck_since_ = std::move(since);
 }
 
-void Locks::judge_deadlock(const Client& client, const Status& status,
-                           const state::Origin& origin) {
+void LockWorkload::judge_deadlock(const Client& client, const Status& status,
+                                  const state::AnswerOrigin& origin) {
   const bool waited = client.queued != Instant::never();
   world_.count(waited ? "lock_deadlock_between_domains" : "lock_deadlock_in_domain");
   if (ever_stuck_.contains(client.owner)) {
@@ -779,7 +780,8 @@ void Locks::judge_deadlock(const Client& client, const Status& status,
 // Called when an acquire was rejected immediately with a deadlock error. Verifies that waiting
 // would really have caused a deadlock. The rejection did not change the lock state, so the check
 // can use the current state, provided that no later log entry has been applied.
-void Locks::check_refused(const Client& client, const Status& status, const state::Origin& origin) {
+void LockWorkload::check_refused(const Client& client, const Status& status,
+                                 const state::AnswerOrigin& origin) {
   const GroupId group = group_of(client.asked.who.domain.value());
   const state::LocalRead here = newest(group, state::ServiceId::kLock);
   const auto* const state = state::typed<lock::State>(here.machine);
@@ -788,7 +790,7 @@ void Locks::check_refused(const Client& client, const Status& status, const stat
   }
   world_.count("lock_refusal_judged");
   const uint32_t domain = client.asked.who.domain.value();
-  Waits waits = waits_in(*state, domain);
+  DeadlockOracle waits = waits_in(*state, domain);
   for (const std::string& name : client.names) {
     add(*state, domain, name, waits);
   }

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Locks: the workload for the lock service. Its clients send random requests to random nodes.
+// LockWorkload: the workload for the lock service. Its clients send random requests to random
+// nodes.
 //
 // A client runs a series of sessions, each under a new owner name. In a session it acquires locks
 // in several domains (lock namespaces), uses them, and releases them. It requests shared locks,
@@ -15,9 +16,9 @@
 //               so a resource that remembers the largest token rejects all earlier holders
 //   leases      no lease expires early
 //   once        no token is granted twice, except to an owner that re-acquires a lock that it still
-//               holds (see Given)
+//               holds (see TokenChecker)
 //   fencing     fenced writes take effect in the order of their tokens, however late they arrive
-//               (see Fenced)
+//               (see FencingChecker)
 //   fairness    a queued request is granted before later requests that conflict with it
 //   no loss     no owner waits for a lock that is free
 //   deadlocks   none arises within a lock domain, and one across domains is resolved in time (in
@@ -49,7 +50,7 @@
 
 namespace quorate::sim {
 
-// Fenced: checks fencing tokens. Lock clients write keys while they believe that they hold a lock,
+// Checks fencing tokens. Lock clients write keys while they believe that they hold a lock,
 // and sometimes after they have lost it.
 //
 // Each write carries the fencing token of its lock. The lock is usually in a different group than
@@ -57,11 +58,11 @@ namespace quorate::sim {
 //
 //   order     the tokens of the acknowledged writes to a key never decrease, in revision order
 //   cause     a write is only rejected if another write was sent with a larger token
-class Fenced {
+class FencingChecker {
  public:
   using LockKey = std::pair<uint32_t, std::string>;  // domain, name
 
-  explicit Fenced(World& world) : world_(world) {}
+  explicit FencingChecker(World& world) : world_(world) {}
 
   // Writes the key that the lock protects, through the node `via` and with the fencing token
   // `token`. The token comes from an exclusive grant, which may have expired since.
@@ -70,7 +71,7 @@ class Fenced {
   [[nodiscard]] const std::string& complaint() const { return complaint_; }
 
  private:
-  struct Resource {
+  struct FencedResource {
     Token sent;                         // the largest token sent with any write
     std::map<Revision, Token> written;  // the acknowledged writes
   };
@@ -79,11 +80,11 @@ class Fenced {
   void on_refused(const LockKey& lock, Token token);
 
   World& world_;
-  std::map<LockKey, Resource> resources_;
+  std::map<LockKey, FencedResource> resources_;
   std::string complaint_;
 };
 
-// Given: checks that no fencing token is granted twice, by recording each token that a client
+// Checks that no fencing token is granted twice, by recording each token that a client
 // receives, with its owner and locks.
 //
 // An owner may legitimately receive a token again by acquiring a lock that it still holds
@@ -98,9 +99,9 @@ class Fenced {
 //            prove that the owner's hold had ended
 //
 // Only the answers to clients are examined, not the state of any replica.
-class Given {
+class TokenChecker {
  public:
-  using LockKey = Fenced::LockKey;
+  using LockKey = FencingChecker::LockKey;
   enum class Kind : uint8_t { kNew, kEntered, kTwice };
 
   // Records that the request `asked` was granted with `token`. Returns whether the token is new, is
@@ -116,13 +117,13 @@ class Given {
   void lost(const std::string& owner, uint32_t domain, Instant asked);
 
  private:
-  struct Told {
+  struct ObservedGrant {
     std::string owner;
     service::lock::Mode mode = service::lock::Mode::kExclusive;
     Instant at;
     bool is_over = false;  // the owner has learned that its lease has expired
   };
-  using Tokens = std::map<Token, Told>;
+  using Tokens = std::map<Token, ObservedGrant>;
 
   [[nodiscard]] bool may_have_entered(const service::lock::Acquire& asked, Token token) const;
   [[nodiscard]] static bool has_still(const Tokens& tokens, Tokens::const_iterator own);
@@ -131,9 +132,9 @@ class Given {
   std::map<LockKey, Tokens> told_;
 };
 
-class Locks final : public Workload {
+class LockWorkload final : public Workload {
  public:
-  explicit Locks(Cluster& cluster);
+  explicit LockWorkload(Cluster& cluster);
 
   void start() override;
   // Looks for deadlocks after each event, because one may arise and be resolved between two
@@ -144,8 +145,8 @@ class Locks final : public Workload {
   [[nodiscard]] std::string unfinished() override;
 
  private:
-  using LockKey = Fenced::LockKey;
-  struct Held {
+  using LockKey = FencingChecker::LockKey;
+  struct HeldLock {
     LockKey key;
     service::lock::Mode mode = service::lock::Mode::kExclusive;
     Token token;
@@ -162,7 +163,7 @@ class Locks final : public Workload {
     bool silent = false;  // the client has stopped sending heartbeats
     bool resting = true;
     std::map<uint32_t, Instant> valid;  // until when the client relies on its lease, by domain
-    std::vector<Held> held;
+    std::vector<HeldLock> held;
     std::set<LockKey> parted;  // locks that this session has released and will not request again
     // The acquire or upgrade request that is in progress.
     service::lock::Acquire asked;
@@ -178,7 +179,7 @@ class Locks final : public Workload {
     // request was in fact granted before them, so it must receive a smaller token.
     std::vector<std::pair<uint32_t, Token>> overtakers;
   };
-  struct Told {
+  struct ObservedTokens {
     Token greatest;
   };
 
@@ -195,35 +196,36 @@ class Locks final : public Workload {
   void go_on(Client& client);
   void choose(Client& client);
   void ask(Client& client, Duration wait);
-  void on_answer(Client& client, const Result<service::lock::Acquired>& answer,
-                 const state::Origin& origin);
+  void on_answer(Client& client, const Result<service::lock::AcquireResult>& answer,
+                 const state::AnswerOrigin& origin);
   void granted(Client& client, Token token);
   void give_back(Client& client);
   void abandon(Client& client);
   [[nodiscard]] LockFrontend* frontend(Client& client);
 
   void check_waits();
-  void check_domain(const Waits& waits);
+  void check_domain(const DeadlockOracle& waits);
   void check_cycles(const std::set<std::string>& owners);
   // Returns the holders and waiters of each domain, read from the most up-to-date replicas.
-  [[nodiscard]] std::vector<Waits> waits_by_domain();
+  [[nodiscard]] std::vector<DeadlockOracle> waits_by_domain();
   // Returns the lock state machine of the group's most up-to-date replica, or null if none is
   // running.
   [[nodiscard]] const service::lock::State* state_of(GroupId group);
-  void judge_deadlock(const Client& client, const Status& status, const state::Origin& origin);
-  void check_refused(const Client& client, const Status& status, const state::Origin& origin);
-  void check_belief(const Client& client, const Held& held);
+  void judge_deadlock(const Client& client, const Status& status,
+                      const state::AnswerOrigin& origin);
+  void check_refused(const Client& client, const Status& status, const state::AnswerOrigin& origin);
+  void check_belief(const Client& client, const HeldLock& held);
   [[nodiscard]] bool is_given_first(const Client& client, Token token);
   void check_fair(const Client& client, Token token);
-  [[nodiscard]] bool believes(const Client& client, const Held& held) const;
+  [[nodiscard]] bool believes(const Client& client, const HeldLock& held) const;
   [[nodiscard]] GroupId group_of(uint32_t domain) const;
   [[nodiscard]] bool has_fault(std::string_view kind) const;
   void note(const Client& client, const std::string& what);
 
-  Fenced fenced_;
+  FencingChecker fenced_;
   std::vector<Client> clients_;
-  std::map<LockKey, Told> told_;
-  Given given_;
+  std::map<LockKey, ObservedTokens> told_;
+  TokenChecker given_;
   // When each deadlocked request was first seen. A request is identified by its owner's name and
   // its sequence number (Client::step).
   std::map<std::pair<std::string, uint64_t>, Instant> stuck_since_;

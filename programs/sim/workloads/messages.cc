@@ -15,8 +15,8 @@ bool is_connected(const std::shared_ptr<RedisConnection>& connection) {
 
 }  // namespace
 
-void Messages::start() {
-  const Plan& plan = cluster_.plan();
+void PubSubWorkload::start() {
+  const SimulationPlan& plan = cluster_.plan();
   if (plan.redis_clients == 0) {
     return;
   }
@@ -30,17 +30,17 @@ void Messages::start() {
     run_subscriber(subscriber);
   }
   trackers_.resize(kTrackerCount);
-  for (Tracker& tracker : trackers_) {
+  for (TrackingClient& tracker : trackers_) {
     track_later(tracker);
   }
 }
 
-size_t Messages::index_of(std::string_view name) const {
+size_t PubSubWorkload::index_of(std::string_view name) const {
   return static_cast<size_t>(std::ranges::find(channels_, name, &Channel::name) -
                              channels_.begin());
 }
 
-std::string Messages::unfinished() {
+std::string PubSubWorkload::unfinished() {
   for (size_t at = 0; at < kChannels; ++at) {
     const Channel& channel = channels_[at];
     for (const Subscriber& subscriber : subscribers_) {
@@ -57,7 +57,7 @@ std::string Messages::unfinished() {
         return gap;
       }
     }
-    for (const Tracker& tracker : trackers_) {
+    for (const TrackingClient& tracker : trackers_) {
       if (is_connected(tracker.connection) &&
           tracker.cached[at].value_or(channel.counter) < channel.counter) {
         return "a client with CLIENT TRACKING still caches a stale value of " + channel.name;
@@ -69,11 +69,11 @@ std::string Messages::unfinished() {
 
 // ---- publishers ---------------------------------------------------------------------------------
 
-void Messages::publish_later(Channel& channel) {
+void PubSubWorkload::publish_later(Channel& channel) {
   world_.after(pause(), [this, &channel] { publish(channel); });
 }
 
-void Messages::publish(Channel& channel) {
+void PubSubWorkload::publish(Channel& channel) {
   if (stopped_) {
     return;
   }
@@ -99,7 +99,7 @@ void Messages::publish(Channel& channel) {
 
 // ---- subscribers --------------------------------------------------------------------------------
 
-void Messages::run_subscriber(Subscriber& subscriber) {
+void PubSubWorkload::run_subscriber(Subscriber& subscriber) {
   if (stopped_) {
     return;
   }
@@ -128,7 +128,7 @@ void Messages::run_subscriber(Subscriber& subscriber) {
 
 // Subscribes to the channel or unsubscribes from it. With PSUBSCRIBE, the pattern is simply the
 // channel's name.
-void Messages::toggle(Subscriber& subscriber, size_t channel) {
+void PubSubWorkload::toggle(Subscriber& subscriber, size_t channel) {
   Subscription& subscription = subscriber.subscriptions[channel];
   std::string command = subscriber.uses_patterns ? "P" : "";
   if (subscription.state == Subscription::State::kNone) {
@@ -146,7 +146,7 @@ void Messages::toggle(Subscriber& subscriber, size_t channel) {
   subscriber.connection->send({command, channels_[channel].name}, nullptr);
 }
 
-void Messages::on_push(Subscriber& subscriber, const RedisReply& push) {
+void PubSubWorkload::on_push(Subscriber& subscriber, const RedisReply& push) {
   const size_t index = push.elements.size() < 3 ? kChannels : index_of(push.elements[1].text);
   if (index == kChannels) {
     return complain("a subscriber received an unexpected reply: " + push.text);
@@ -175,7 +175,7 @@ void Messages::on_push(Subscriber& subscriber, const RedisReply& push) {
 // Checks the order of a received message. If a PUBLISH was acknowledged, it took effect before the
 // next PUBLISH was sent, so its message must arrive in order. If the outcome of a PUBLISH is
 // unknown, its message may arrive at any later time, or never.
-void Messages::on_message(const Channel& channel, Subscription& subscription, size_t number) {
+void PubSubWorkload::on_message(const Channel& channel, Subscription& subscription, size_t number) {
   world_.count("redis_message");
   const std::string message = "message " + std::to_string(number) + " of " + channel.name;
   if (number >= channel.is_acknowledged.size() || !subscription.received.insert(number).second) {
@@ -192,8 +192,8 @@ void Messages::on_message(const Channel& channel, Subscription& subscription, si
   }
 }
 
-std::string Messages::find_gap(const Channel& channel, const Subscription& subscription,
-                               size_t end) {
+std::string PubSubWorkload::find_gap(const Channel& channel, const Subscription& subscription,
+                                     size_t end) {
   for (size_t number = subscription.begin; number < end; ++number) {
     if (channel.is_acknowledged[number] && !subscription.received.contains(number)) {
       return "a subscriber has missed message " + std::to_string(number) + " of " + channel.name;
@@ -204,7 +204,7 @@ std::string Messages::find_gap(const Channel& channel, const Subscription& subsc
 
 // ---- trackers -----------------------------------------------------------------------------------
 
-void Messages::track_later(Tracker& tracker) {
+void PubSubWorkload::track_later(TrackingClient& tracker) {
   if (!stopped_) {
     world_.after(pause(), [this, &tracker] { track(tracker); });
   }
@@ -213,7 +213,7 @@ void Messages::track_later(Tracker& tracker) {
 // Reads a counter and caches it, as a client with CLIENT TRACKING does. This tests that an
 // invalidation never arrives before the reply that it invalidates. If that happened, the stale
 // value would stay cached, and the workload's final check would report it.
-void Messages::track(Tracker& tracker) {
+void PubSubWorkload::track(TrackingClient& tracker) {
   if (!is_connected(tracker.connection)) {
     tracker = {
         RedisConnection::open(cluster_, cluster_.any_entry_node(prng_), prng_, {.is_resp3 = true}),
@@ -244,7 +244,7 @@ void Messages::track(Tracker& tracker) {
       });
 }
 
-void Messages::on_invalidation(Tracker& tracker, const RedisReply& push) {
+void PubSubWorkload::on_invalidation(TrackingClient& tracker, const RedisReply& push) {
   world_.count("redis_invalidated");
   const RedisReply& keys = push.elements.at(1);
   if (keys.kind == '_') {

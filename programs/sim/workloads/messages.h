@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Messages: tests what a node pushes to Redis clients: Pub/Sub messages, and the invalidations of
-// client-side caching.
+// PubSubWorkload: tests what a node pushes to Redis clients: Pub/Sub messages, and the
+// invalidations of client-side caching.
 //
 // Each channel has one publisher. It sends numbered messages one at a time, and increments a
 // counter with each. Subscribers join and leave channels, stop reading, and break their
@@ -26,9 +26,9 @@
 
 namespace quorate::sim {
 
-class Messages final : public Workload {
+class PubSubWorkload final : public Workload {
  public:
-  explicit Messages(Cluster& cluster) : Workload(cluster, cluster.plan().redis_clients) {}
+  explicit PubSubWorkload(Cluster& cluster) : Workload(cluster, cluster.plan().redis_clients) {}
 
   void start() override;
   [[nodiscard]] bool idle() override { return unfinished().empty(); }
@@ -55,7 +55,7 @@ class Messages final : public Workload {
     bool uses_patterns = false;
     std::array<Subscription, kChannels> subscriptions;
   };
-  struct Tracker {
+  struct TrackingClient {
     std::shared_ptr<RedisConnection> connection;
     std::array<std::optional<int64_t>, kChannels> cached;
   };
@@ -71,16 +71,16 @@ class Messages final : public Workload {
   [[nodiscard]] static std::string find_gap(const Channel& channel,
                                             const Subscription& subscription, size_t end);
 
-  void track_later(Tracker& tracker);
-  void track(Tracker& tracker);
-  void on_invalidation(Tracker& tracker, const RedisReply& push);
+  void track_later(TrackingClient& tracker);
+  void track(TrackingClient& tracker);
+  void on_invalidation(TrackingClient& tracker, const RedisReply& push);
 
   // Returns kChannels if there is no such channel.
   [[nodiscard]] size_t index_of(std::string_view name) const;
 
   std::array<Channel, kChannels> channels_;
   std::vector<Subscriber> subscribers_;
-  std::vector<Tracker> trackers_;
+  std::vector<TrackingClient> trackers_;
 };
 
 }  // namespace quorate::sim

@@ -16,7 +16,7 @@ constexpr Duration kWorkerStallMax = Duration::seconds(2);
 
 }  // namespace
 
-void Pops::start() {
+void BlockingPopWorkload::start() {
   if (cluster_.plan().redis_clients == 0) {
     return;
   }
@@ -28,19 +28,19 @@ void Pops::start() {
   push_later();
 }
 
-std::string Pops::queue_name(bool is_list) const {
-  const Plan& plan = cluster_.plan();
+std::string BlockingPopWorkload::queue_name(bool is_list) const {
+  const SimulationPlan& plan = cluster_.plan();
   if (is_list) {
     return key_in(plan, GroupId(1), "jobs");
   }
   return key_in(plan, GroupId(static_cast<uint32_t>(plan.groups)), "ranked_jobs");
 }
 
-void Pops::push_later() {
+void BlockingPopWorkload::push_later() {
   world_.after(pause(), [this] { push(); });
 }
 
-void Pops::push() {
+void BlockingPopWorkload::push() {
   if (stopped_) {
     return;
   }
@@ -63,13 +63,13 @@ void Pops::push() {
   });
 }
 
-void Pops::pop_later(Worker& worker) {
+void BlockingPopWorkload::pop_later(Worker& worker) {
   world_.after(pause(), [this, &worker] { pop(worker); });
 }
 
 // Sends one or several blocking pops. Once fault injection has stopped, the pops block without a
 // timeout. If the server then fails to wake a worker, a job stays undelivered and the run fails.
-void Pops::pop(Worker& worker) {
+void BlockingPopWorkload::pop(Worker& worker) {
   if (worker.connection == nullptr || !worker.connection->is_open()) {
     worker.connection = RedisConnection::open(cluster_, cluster_.any_entry_node(prng_), prng_,
                                               {.is_resp3 = prng_.bernoulli(1, 2)});
@@ -109,7 +109,7 @@ void Pops::pop(Worker& worker) {
 
 // Records a delivered job. `previous` is the job that the worker received before on the same
 // connection. By sending the current pop, the worker has implicitly acknowledged `previous`.
-void Pops::on_job(const Delivery& delivery, const Delivery& previous) {
+void BlockingPopWorkload::on_job(const Delivery& delivery, const Delivery& previous) {
   // An acknowledged job must not be delivered again. But a stalled worker may read an old reply
   // late, so report a violation only if the pop was sent after the job was acknowledged.
   const auto acknowledged = acknowledged_.find(delivery.job);

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Pops: a producer pushes jobs to a list and to a sorted set. Workers take the jobs with blocking
-// pops, which they send singly or in pipelines. The workload also simulates workers that stop
-// reading, and broken connections.
+// BlockingPopWorkload: a producer pushes jobs to a list and to a sorted set. Workers take the jobs
+// with blocking pops, which they send singly or in pipelines. The workload also simulates workers
+// that stop reading, and broken connections.
 //
 // The checks:
 //   - Each job whose push was acknowledged reaches a worker at least once.
@@ -20,9 +20,10 @@
 
 namespace quorate::sim {
 
-class Pops final : public Workload {
+class BlockingPopWorkload final : public Workload {
  public:
-  explicit Pops(Cluster& cluster) : Workload(cluster, cluster.plan().redis_clients) {}
+  explicit BlockingPopWorkload(Cluster& cluster)
+      : Workload(cluster, cluster.plan().redis_clients) {}
 
   void start() override;
   [[nodiscard]] bool idle() override { return undelivered_.empty(); }

@@ -28,12 +28,12 @@ std::string body_of(uint64_t number) {
 
 }  // namespace
 
-Queues::Queues(Cluster& cluster)
+QueueWorkload::QueueWorkload(Cluster& cluster)
     : Workload(cluster, cluster.plan().queue_clients),
       clients_(cluster.plan().queue_clients),
       fences_(std::size(kNames)) {}
 
-void Queues::start() {
+void QueueWorkload::start() {
   for (uint32_t client = 0; client < clients_; ++client) {
     if (client % 2 == 0) {
       produce(client);
@@ -48,7 +48,7 @@ void Queues::start() {
 
 // ---- producers ----------------------------------------------------------------------------------
 
-void Queues::produce(uint32_t client) {
+void QueueWorkload::produce(uint32_t client) {
   if (stopped_) {
     return;
   }
@@ -68,7 +68,7 @@ void Queues::produce(uint32_t client) {
 }
 
 // Repeats the request until the message is known to be accepted, however long that takes.
-void Queues::send(uint64_t number, NodeId node) {
+void QueueWorkload::send(uint64_t number, NodeId node) {
   Message& message = messages_.at(number);
   if (message.is_taken) {
     return;
@@ -87,23 +87,24 @@ void Queues::send(uint64_t number, NodeId node) {
   } else {
     sent.delay = Duration();
   }
-  via->api().call(queue::Produce{kNames[message.queue], {sent}}, {.timeout = Duration::seconds(1)},
-                  [this, number](const Result<queue::Produced>& produced, const state::Origin&) {
-                    if (!produced.ok()) {
-                      return;
-                    }
-                    Message& taken = messages_.at(number);
-                    taken.is_taken = true;
-                    if (taken.id.none()) {
-                      taken.id = produced->messages.front().id;
-                    }
-                    world_.count(produced->messages.front().is_new ? "queue_taken" : "queue_known");
-                  });
+  via->api().call(
+      queue::Produce{kNames[message.queue], {sent}}, {.timeout = Duration::seconds(1)},
+      [this, number](const Result<queue::ProduceResult>& produced, const state::AnswerOrigin&) {
+        if (!produced.ok()) {
+          return;
+        }
+        Message& taken = messages_.at(number);
+        taken.is_taken = true;
+        if (taken.id.none()) {
+          taken.id = produced->messages.front().id;
+        }
+        world_.count(produced->messages.front().is_new ? "queue_taken" : "queue_known");
+      });
 }
 
 // ---- consumers ----------------------------------------------------------------------------------
 
-void Queues::consume(uint32_t client) {
+void QueueWorkload::consume(uint32_t client) {
   NodeId node;
   QueueFrontend* const via = any_frontend<QueueFrontend>(node);
   if (via == nullptr) {
@@ -128,7 +129,7 @@ void Queues::consume(uint32_t client) {
       {.timeout = Duration::seconds(1),
        .fence = fence,
        .until = world_.now() + Duration::millis(prng_.between(0, stopped_ ? 50 : 1'000))},
-      [=, this](const Result<queue::Delivered>& delivered, const state::Origin& origin) {
+      [=, this](const Result<queue::ConsumeResult>& delivered, const state::AnswerOrigin& origin) {
         if (!std::exchange(*heard, true)) {
           on_consumed(client, at, token, delivered, origin);
         }
@@ -149,8 +150,9 @@ void Queues::consume(uint32_t client) {
                });
 }
 
-void Queues::on_consumed(uint32_t client, size_t at, Token token,
-                         const Result<queue::Delivered>& delivered, const state::Origin& origin) {
+void QueueWorkload::on_consumed(uint32_t client, size_t at, Token token,
+                                const Result<queue::ConsumeResult>& delivered,
+                                const state::AnswerOrigin& origin) {
   if (delivered.ok() && !delivered->messages.empty()) {
     if (!token.none()) {
       fences_[at].used[origin.index] = std::max(fences_[at].used[origin.index], token);
@@ -163,7 +165,7 @@ void Queues::on_consumed(uint32_t client, size_t at, Token token,
         return;
       }
       check_delivery(found->second, view, origin.index);
-      const Taken taken{found->first, delivered->receipt_of(view), token};
+      const LeasedMessage taken{found->first, delivered->receipt_of(view), token};
       world_.after(Duration::millis(prng_.between(0, stopped_ ? 50 : 800)),
                    [this, taken] { ack_or_nack(taken); });
     }
@@ -171,7 +173,7 @@ void Queues::on_consumed(uint32_t client, size_t at, Token token,
   world_.after(pause(), [this, client] { consume(client); });
 }
 
-void Queues::check_delivery(Message& message, const queue::MessageView& view, Index at) {
+void QueueWorkload::check_delivery(Message& message, const queue::MessageView& view, Index at) {
   world_.count(view.deliveries > 1 ? "queue_redelivered" : "queue_delivered");
   const std::string name = "message " + std::to_string(message.number);
   if (message.done != Index() && message.done < at) {
@@ -195,7 +197,7 @@ void Queues::check_delivery(Message& message, const queue::MessageView& view, In
 
 // Checks that no earlier message with the same key is still pending. A message for which an Ack was
 // sent counts as done, because the Ack may have succeeded without a response.
-void Queues::check_order(const Message& message) {
+void QueueWorkload::check_order(const Message& message) {
   if (message.key.empty() || message.queue == kStrict) {
     return;
   }
@@ -209,7 +211,7 @@ void Queues::check_order(const Message& message) {
   }
 }
 
-void Queues::ack_or_nack(const Taken& taken) {
+void QueueWorkload::ack_or_nack(const LeasedMessage& taken) {
   const uint64_t choice = stopped_ ? 9 : prng_.below(10);
   NodeId node;
   QueueFrontend* const via = any_frontend<QueueFrontend>(node);
@@ -222,7 +224,7 @@ void Queues::ack_or_nack(const Taken& taken) {
     return;
   }
   const std::string_view name = kNames[messages_.at(taken.message).queue];
-  const auto unheard = [](const Result<queue::Settled>&, const state::Origin&) {};
+  const auto unheard = [](const Result<queue::SettleResult>&, const state::AnswerOrigin&) {};
   if (choice == 1) {
     Duration delay;
     if (prng_.bernoulli(1, 2)) {
@@ -235,7 +237,7 @@ void Queues::ack_or_nack(const Taken& taken) {
   }
 }
 
-void Queues::acknowledge(const Taken& taken) {
+void QueueWorkload::acknowledge(const LeasedMessage& taken) {
   NodeId node;
   QueueFrontend* const via = any_frontend<QueueFrontend>(node);
   if (via == nullptr) {
@@ -250,7 +252,7 @@ void Queues::acknowledge(const Taken& taken) {
   via->api().call(
       queue::Ack{kNames[message.queue], {taken.receipt}},
       {.timeout = Duration::seconds(1), .fence = fence},
-      [this, taken](const Result<queue::Settled>& settled, const state::Origin& origin) {
+      [this, taken](const Result<queue::SettleResult>& settled, const state::AnswerOrigin& origin) {
         if (settled.ok()) {
           on_acknowledged(taken, origin.index);
         } else {
@@ -259,7 +261,7 @@ void Queues::acknowledge(const Taken& taken) {
       });
 }
 
-void Queues::on_acknowledged(const Taken& taken, Index at) {
+void QueueWorkload::on_acknowledged(const LeasedMessage& taken, Index at) {
   world_.count("queue_acknowledged");
   Message& message = messages_.at(taken.message);
   const std::string name = "message " + std::to_string(message.number);
@@ -281,22 +283,22 @@ void Queues::on_acknowledged(const Taken& taken, Index at) {
 
 // ---- operators ----------------------------------------------------------------------------------
 
-void Queues::redrive() {
+void QueueWorkload::redrive() {
   world_.after(Duration::seconds(1), [this] { redrive(); });
   NodeId node;
   if (QueueFrontend* const via = any_frontend<QueueFrontend>(node)) {
-    const auto unheard = [](const Result<queue::Configured>&, const state::Origin&) {};
+    const auto unheard = [](const Result<queue::ConfigureResult>&, const state::AnswerOrigin&) {};
     via->api().call(queue::Configure{.queue = kNames[kStrict], .deliveries_max = kDeliveriesMax},
                     {}, unheard);
     via->api().call(queue::Configure{.queue = kNames[0], .deliveries_max = 0}, {}, unheard);
     via->api().call(
         queue::Configure{.queue = kNames[kSpread], .deliveries_max = 0, .partitions = kPartitions},
-        {}, [this](const Result<queue::Configured>& done, const state::Origin&) {
+        {}, [this](const Result<queue::ConfigureResult>& done, const state::AnswerOrigin&) {
           has_partitions_ = has_partitions_ || done.ok();
           world_.count(done.ok() ? "queue_spread" : "queue_not_spread");
         });
     via->api().call(queue::Redrive{kNames[kStrict], {}}, {},
-                    [this](const Result<queue::Moved>& moved, const state::Origin&) {
+                    [this](const Result<queue::MoveResult>& moved, const state::AnswerOrigin&) {
                       if (moved.ok() && moved->count != 0) {
                         world_.count("queue_redriven");
                       }
@@ -304,7 +306,7 @@ void Queues::redrive() {
   }
 }
 
-uint64_t Queues::left_in(std::string_view name) {
+uint64_t QueueWorkload::left_in(std::string_view name) {
   uint64_t left = 0;
   for (uint32_t group = 1; group <= cluster_.plan().groups; ++group) {
     const state::LocalRead here = newest(GroupId(group), state::ServiceId::kQueue);
@@ -321,7 +323,7 @@ uint64_t Queues::left_in(std::string_view name) {
 
 // Returns "" if the queues are empty and an Ack was sent for every message. A message that
 // disappeared without an Ack is reported as lost.
-std::string Queues::unfinished() {
+std::string QueueWorkload::unfinished() {
   for (const auto& [number, message] : messages_) {
     if (!message.is_taken) {
       return "message " + std::to_string(number) + " was never accepted by its queue";

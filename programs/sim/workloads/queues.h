@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Queues: the workload for the queue service. Producers and consumers send random requests to
-// random nodes.
+// QueueWorkload: the workload for the queue service. Producers and consumers send random requests
+// to random nodes.
 //
 // A producer resends a message with the same deduplication id until it gets a response. A consumer
 // waits for messages and keeps them for a while. It then acknowledges them, returns them, extends
@@ -34,9 +34,9 @@ namespace quorate::sim {
 
 using QueueFrontend = VerbFrontend<service::queue::State>;
 
-class Queues final : public Workload {
+class QueueWorkload final : public Workload {
  public:
-  explicit Queues(Cluster& cluster);
+  explicit QueueWorkload(Cluster& cluster);
 
   void start() override;
   [[nodiscard]] bool idle() override { return clients_ == 0 || unfinished().empty(); }
@@ -56,12 +56,12 @@ class Queues final : public Workload {
     // The delivery number in the receipt of the successful Ack.
     service::queue::DeliveryNumber done_by = {};
   };
-  struct Taken {
+  struct LeasedMessage {
     uint64_t message = 0;
     service::queue::Receipt receipt;
     Token token;  // the consumer's fencing token; unset if it used no fence
   };
-  struct Fences {
+  struct FenceUsage {
     std::map<Index, Token> used;  // the largest fencing token of a Consume at each log index
   };
 
@@ -69,12 +69,13 @@ class Queues final : public Workload {
   void send(uint64_t number, NodeId node);
   void consume(uint32_t client);
   void on_consumed(uint32_t client, size_t queue, Token token,
-                   const Result<service::queue::Delivered>& delivered, const state::Origin& origin);
+                   const Result<service::queue::ConsumeResult>& delivered,
+                   const state::AnswerOrigin& origin);
   void check_delivery(Message& message, const service::queue::MessageView& view, Index at);
   void check_order(const Message& message);
-  void ack_or_nack(const Taken& taken);
-  void acknowledge(const Taken& taken);
-  void on_acknowledged(const Taken& taken, Index at);
+  void ack_or_nack(const LeasedMessage& taken);
+  void acknowledge(const LeasedMessage& taken);
+  void on_acknowledged(const LeasedMessage& taken, Index at);
   void redrive();
   // Returns the number of messages left in the queue, according to the most up-to-date replicas.
   [[nodiscard]] uint64_t left_in(std::string_view queue);
@@ -82,7 +83,7 @@ class Queues final : public Workload {
   const uint64_t clients_;
   std::map<uint64_t, Message> messages_;
   std::set<uint64_t> unacknowledged_;  // the messages for which no Ack has been sent yet
-  std::vector<Fences> fences_;         // one per queue
+  std::vector<FenceUsage> fences_;     // one per queue
   Token last_token_;
   uint64_t last_number_ = 0;
   bool has_partitions_ = false;  // the third queue has been configured with its partitions

@@ -18,18 +18,20 @@ namespace {
 
 constexpr uint16_t kRedisPort = 6379;
 
-bool controls_access(const Plan& plan) { return plan.redis_clients != 0; }
+bool controls_access(const SimulationPlan& plan) { return plan.redis_clients != 0; }
 
-resp::Table::Families simulated_commands() {
-  static const std::vector<std::span<const resp::Row>> kFamilies = resp::core_families();
+resp::CommandTable::Families simulated_commands() {
+  static const std::vector<std::span<const resp::CommandSpec>> kFamilies = resp::core_families();
   return kFamilies;
 }
 
-// Connects the Redis protocol server (resp::Frontend) to a simulated node, as server::Assembly does
-// in production.
-class RedisFrontend final : public Frontend, private resp::Topology, private listener::Gate {
+// Connects the Redis protocol server (resp::Frontend) to a simulated node, as server::NodeRuntime
+// does in production.
+class RedisFrontend final : public Frontend,
+                            private resp::Topology,
+                            private listener::Authenticator {
  public:
-  explicit RedisFrontend(const Parts& parts)
+  explicit RedisFrontend(const Dependencies& parts)
       : node_(parts.node),
         kv_(node_),
         keyspaces_(kv_, node_),
@@ -54,7 +56,7 @@ class RedisFrontend final : public Frontend, private resp::Topology, private lis
   [[nodiscard]] resp::Server& server() { return frontend_.server(); }
 
  private:
-  resp::Frontend::Options options_of(const Parts& parts) {
+  resp::Frontend::Options options_of(const Dependencies& parts) {
     resp::Frontend::Options options;
     options.process = parts.life.value();
     options.gate = controls_access(parts.plan) ? this : nullptr;
@@ -95,7 +97,7 @@ class RedisFrontend final : public Frontend, private resp::Topology, private lis
 
 }  // namespace
 
-std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Parts& parts) {
+std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Dependencies& parts) {
   return std::make_unique<RedisFrontend>(parts);
 }
 
@@ -103,7 +105,7 @@ std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Parts& parts) {
 
 std::optional<RedisReply> parse_reply(std::string_view& bytes) {
   std::string_view rest = bytes;
-  redis::Part part;
+  redis::ReplyElement part;
   if (!redis::take_part(rest, part)) {
     return std::nullopt;
   }
@@ -139,7 +141,7 @@ int64_t leading_number(std::string_view text) {
   return -1;
 }
 
-std::string key_in(const Plan& plan, GroupId group, std::string_view name) {
+std::string key_in(const SimulationPlan& plan, GroupId group, std::string_view name) {
   for (uint64_t number = 0;; ++number) {
     std::string tag = "{" + std::to_string(number) + "}";
     if (1 + slot_of(tag) * plan.groups / kSlots == group.value()) {

@@ -37,14 +37,14 @@ struct RedisReply {
 [[nodiscard]] int64_t leading_number(std::string_view text);
 
 // Prefixes the name with a hash tag that places the key in this group.
-[[nodiscard]] std::string key_in(const Plan& plan, GroupId group, std::string_view name);
+[[nodiscard]] std::string key_in(const SimulationPlan& plan, GroupId group, std::string_view name);
 
 // A user who may access only keys that begin with "guest". Access control is enabled in plans that
 // set `redis_clients`.
 inline constexpr std::string_view kGuest = "guest";
 
 // Creates the Redis protocol server (resp::Frontend) of one simulated process.
-[[nodiscard]] std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Parts& parts);
+[[nodiscard]] std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Dependencies& parts);
 
 class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
  public:
@@ -97,7 +97,7 @@ class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
   Cluster& cluster_;
   World& world_;
   const NodeId node_;
-  const LifeId life_;  // the server's process, in which the server's events run
+  const IncarnationId life_;  // the server's process, in which the server's events run
   Prng prng_;
   State state_ = State::kOpen;
   ServerEnd* server_ = nullptr;  // null once the server has closed its end

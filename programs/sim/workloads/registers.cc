@@ -12,8 +12,8 @@
 namespace quorate::sim {
 namespace {
 
-// The client's timeout, in thousandths of the node's timeout (Plan::attempt). It is longer, so that
-// the node normally times out first.
+// The client's timeout, in thousandths of the node's timeout (SimulationPlan::attempt). It is
+// longer, so that the node normally times out first.
 constexpr int64_t kTimeoutPerMille = 1250;
 constexpr Duration kGiveUpAfter = Duration::seconds(8);
 constexpr Duration kBounds[] = {Duration::millis(50), Duration::millis(300), Duration::seconds(2)};
@@ -43,7 +43,7 @@ RedisConnection::Words read_prefix(const state::ReadMode& mode) {
 
 }  // namespace
 
-Registers::Registers(Cluster& cluster)
+RegisterWorkload::RegisterWorkload(Cluster& cluster)
     : Workload(cluster, cluster.plan().clients),
       clients_(cluster.plan().clients),
       histories_(cluster.plan().keys) {
@@ -59,7 +59,7 @@ Registers::Registers(Cluster& cluster)
 // state machine RegisterMachine. A simulated rolling upgrade needs a command that the older release
 // lacks, and uses RegisterMachine's "add" for that. So in such a simulation, all counters are
 // stored in RegisterMachine.
-bool Registers::is_in_redis(uint32_t key) const {
+bool RegisterWorkload::is_in_redis(uint32_t key) const {
   if (!cluster_.has_services()) {
     return false;
   }
@@ -71,13 +71,13 @@ bool Registers::is_in_redis(uint32_t key) const {
 
 // ---- choosing operations ------------------------------------------------------------------------
 
-void Registers::start() {
+void RegisterWorkload::start() {
   for (Client& client : clients_) {
     rest(client);
   }
 }
 
-void Registers::rest(Client& client) {
+void RegisterWorkload::rest(Client& client) {
   Duration rest = pause() * client.pauses;
   // All clients pause together at the beginning of each period, so that groups become idle and stop
   // their heartbeats.
@@ -92,7 +92,7 @@ void Registers::rest(Client& client) {
 
 // Starts one request, or a short pipeline of requests. The client then pauses in proportion to the
 // number of requests, so that the average load stays the same.
-void Registers::begin(Client& client) {
+void RegisterWorkload::begin(Client& client) {
   if (stopped_) {
     return;
   }
@@ -114,7 +114,7 @@ void Registers::begin(Client& client) {
   }
 }
 
-Registers::Request& Registers::add_request(Client& client, uint32_t key) {
+RegisterWorkload::Request& RegisterWorkload::add_request(Client& client, uint32_t key) {
   Request& request = requests_[++operations_];
   request.id = operations_;
   request.client = &client;
@@ -124,7 +124,7 @@ Registers::Request& Registers::add_request(Client& client, uint32_t key) {
   return request;
 }
 
-void Registers::choose_read(Request& request) {
+void RegisterWorkload::choose_read(Request& request) {
   if (is_in_redis(request.key) && prng_.bernoulli(cluster_.plan().cached_percent, 100)) {
     request.is_cached = true;
     return;
@@ -144,7 +144,7 @@ void Registers::choose_read(Request& request) {
 
 // Chooses a random write. A transaction is chosen only if the write is not part of a pipeline
 // (`is_alone`), because the EXEC of one request would cancel the WATCH of another.
-void Registers::choose_write(Request& request, bool is_alone) {
+void RegisterWorkload::choose_write(Request& request, bool is_alone) {
   const uint64_t way = prng_.below(4);
   if (way == 0) {
     request.dedup = Dedup::kKey;
@@ -184,17 +184,17 @@ void Registers::choose_write(Request& request, bool is_alone) {
 
 // Returns padding, which makes logs and snapshots realistically large. It depends only on `number`,
 // because a retry must send the same bytes.
-std::string Registers::padding_of(uint64_t number) const {
+std::string RegisterWorkload::padding_of(uint64_t number) const {
   return std::string(mix64(number) % (2 * cluster_.plan().value_bytes + 1), 'p');
 }
 
-std::string Registers::text_of(int64_t value) const {
+std::string RegisterWorkload::text_of(int64_t value) const {
   return std::to_string(value) + ":" + padding_of(static_cast<uint64_t>(value));
 }
 
 // ---- attempts -----------------------------------------------------------------------------------
 
-void Registers::attempt(Request& request) {
+void RegisterWorkload::attempt(Request& request) {
   Client& client = *request.client;
   if (client.node.none()) {
     client.node = cluster_.any_entry_node(prng_);
@@ -223,13 +223,13 @@ void Registers::attempt(Request& request) {
   });
 }
 
-Registers::Request* Registers::find(const Attempt& attempt) {
+RegisterWorkload::Request* RegisterWorkload::find(const Attempt& attempt) {
   const auto found = requests_.find(attempt.request);
   const bool counts = found != requests_.end() && found->second.attempt == attempt.number;
   return counts ? &found->second : nullptr;
 }
 
-void Registers::retry(Request& request) {
+void RegisterWorkload::retry(Request& request) {
   request.client->node = NodeId();
   const Attempt waiting{request.id, ++request.attempt, NodeId()};
   world_.after(Duration::nanos(prng_.between(1'000'000, 60'000'000)), [this, waiting] {
@@ -245,7 +245,7 @@ void Registers::retry(Request& request) {
 // Handles a client timeout. A node keeps retrying a Redis command for much longer than the client
 // waits. The client continues on a new connection, but usually keeps the old one open, because a
 // late reply gives the linearizability check more information than an unknown outcome.
-void Registers::on_timeout(Request& request) {
+void RegisterWorkload::on_timeout(Request& request) {
   Client& client = *request.client;
   if (const std::shared_ptr<RedisConnection> old = std::move(client.connection)) {
     if (prng_.bernoulli(1, 8)) {
@@ -265,9 +265,9 @@ void Registers::on_timeout(Request& request) {
 
 // ---- through the node's Proposer ----------------------------------------------------------------
 
-void Registers::send_to_node(const Request& request, const Attempt& attempt) {
+void RegisterWorkload::send_to_node(const Request& request, const Attempt& attempt) {
   const auto done = [this, attempt](const Status& status, std::string_view bytes,
-                                    const state::Origin& origin) {
+                                    const state::AnswerOrigin& origin) {
     Request* const current = find(attempt);
     if (current == nullptr || !cluster_.speaks(attempt.node)) {
       return;
@@ -290,7 +290,7 @@ void Registers::send_to_node(const Request& request, const Attempt& attempt) {
   const std::string body =
       encode(RegisterCommand{op.kind, request.key, op.argument, op.expected, padding});
   node::Node& node = *cluster_.node(attempt.node);
-  const Plan& plan = cluster_.plan();
+  const SimulationPlan& plan = cluster_.plan();
   if (op.kind == OpKind::kRead) {
     return node.query({group_of(request.key), kRegisters, request.mode, body, plan.attempt}, done);
   }
@@ -308,14 +308,14 @@ void Registers::send_to_node(const Request& request, const Attempt& attempt) {
   node.propose(command, done);
 }
 
-void Registers::read_cached(const Request& request, const Attempt& attempt) {
+void RegisterWorkload::read_cached(const Request& request, const Attempt& attempt) {
   const auto done = [this, attempt](const Status& status, std::string_view bytes,
-                                    const state::Origin&) {
+                                    const state::AnswerOrigin&) {
     Request* const current = find(attempt);
     if (current == nullptr || !cluster_.speaks(attempt.node)) {
       return;
     }
-    const Result<kv::Found> found = kv::result_of<kv::Found>(status, bytes);
+    const Result<kv::GetResult> found = kv::result_of<kv::GetResult>(status, bytes);
     if (found.ok()) {
       on_result(*current, true, leading_number(found->item.value));
     } else if (found.status().code() == Code::kNotFound) {
@@ -334,7 +334,7 @@ void Registers::read_cached(const Request& request, const Attempt& attempt) {
 
 // ---- through a Redis connection -----------------------------------------------------------------
 
-void Registers::send_to_redis(const Request& request, const Attempt& attempt) {
+void RegisterWorkload::send_to_redis(const Request& request, const Attempt& attempt) {
   std::shared_ptr<RedisConnection>& connection = request.client->connection;
   if (connection == nullptr || !connection->is_open() || connection->node() != attempt.node) {
     if (connection != nullptr) {
@@ -353,7 +353,7 @@ void Registers::send_to_redis(const Request& request, const Attempt& attempt) {
   }
 }
 
-Registers::Words Registers::command_of(const Request& request) const {
+RegisterWorkload::Words RegisterWorkload::command_of(const Request& request) const {
   const Operation& op = request.op;
   const std::string& name = names_[request.key];
   Words words = read_prefix(request.mode);
@@ -377,7 +377,7 @@ Registers::Words Registers::command_of(const Request& request) const {
   return with({"KV.PUT", name, text_of(op.argument), "IFVALUE", text_of(op.expected)});
 }
 
-void Registers::watch_and_swap(const Request& request, const Attempt& attempt) {
+void RegisterWorkload::watch_and_swap(const Request& request, const Attempt& attempt) {
   RedisConnection& connection = *request.client->connection;
   const std::string& name = names_[request.key];
   connection.send({"WATCH", name}, [&connection](const RedisReply* reply) {
@@ -402,7 +402,7 @@ void Registers::watch_and_swap(const Request& request, const Attempt& attempt) {
   });
 }
 
-void Registers::on_reply(const Attempt& attempt, const RedisReply* reply) {
+void RegisterWorkload::on_reply(const Attempt& attempt, const RedisReply* reply) {
   Request* const request = find(attempt);
   if (request == nullptr) {
     return;
@@ -413,7 +413,7 @@ void Registers::on_reply(const Attempt& attempt, const RedisReply* reply) {
       (status.code() == Code::kPreconditionFailed || status.code() == Code::kNotFound)) {
     return on_result(*request, false, 0);
   }
-  if (!status.ok() && row_of(status.code()).retry == Retry::kNo) {
+  if (!status.ok() && row_of(status.code()).retry == RetrySafety::kNo) {
     return complain("a command on " + names_[request->key] + " was refused: " + reply->text);
   }
   if (!status.ok()) {
@@ -434,19 +434,19 @@ void Registers::on_reply(const Attempt& attempt, const RedisReply* reply) {
 
 // ---- outcomes -----------------------------------------------------------------------------------
 
-void Registers::on_failure(Request& request, const Status& status) {
+void RegisterWorkload::on_failure(Request& request, const Status& status) {
   if (world_.tracing()) {
     world_.trace(NodeId(), "key " + std::to_string(request.key) + " " + show(request.op) + ": " +
                                status.to_string());
   }
-  const Retry advice = row_of(status.code()).retry;
-  if (request.op.kind == OpKind::kRead || (advice == Retry::kSafe && request.is_awaited)) {
+  const RetrySafety advice = row_of(status.code()).retry;
+  if (request.op.kind == OpKind::kRead || (advice == RetrySafety::kSafe && request.is_awaited)) {
     return retry(request);
   }
-  if (advice == Retry::kSafe) {
+  if (advice == RetrySafety::kSafe) {
     return end(request);  // the write had no effect, and its client no longer waits
   }
-  if (advice == Retry::kWithKey && request.dedup == Dedup::kKey) {
+  if (advice == RetrySafety::kWithKey && request.dedup == Dedup::kKey) {
     world_.count("retried_by_key");
     return retry(request);
   }
@@ -456,7 +456,7 @@ void Registers::on_failure(Request& request, const Status& status) {
   end_unknown(request);
 }
 
-void Registers::on_result(Request& request, bool ok, int64_t value) {
+void RegisterWorkload::on_result(Request& request, bool ok, int64_t value) {
   Operation& op = request.op;
   op.ok = ok;
   op.result = value;
@@ -483,7 +483,8 @@ void Registers::on_result(Request& request, bool ok, int64_t value) {
   end(request);
 }
 
-void Registers::check_monotonic(const Request& request, NodeId asked, const state::Origin& origin) {
+void RegisterWorkload::check_monotonic(const Request& request, NodeId asked,
+                                       const state::AnswerOrigin& origin) {
   if (request.mode.consistency != state::Consistency::kEventual || origin.node != asked) {
     return;
   }
@@ -495,7 +496,7 @@ void Registers::check_monotonic(const Request& request, NodeId asked, const stat
   seen = origin.index;
 }
 
-void Registers::end_unknown(Request& request) {
+void RegisterWorkload::end_unknown(Request& request) {
   if (request.op.kind != OpKind::kRead) {
     ++unknown_;
     world_.count("unknown_outcome");
@@ -506,12 +507,12 @@ void Registers::end_unknown(Request& request) {
   end(request);
 }
 
-void Registers::end(Request& request) {
+void RegisterWorkload::end(Request& request) {
   release_client(request);
   requests_.erase(uint64_t{request.id});
 }
 
-void Registers::release_client(Request& request) {
+void RegisterWorkload::release_client(Request& request) {
   if (std::exchange(request.is_awaited, false) && --request.client->awaited == 0) {
     rest(*request.client);
   }
@@ -519,19 +520,19 @@ void Registers::release_client(Request& request) {
 
 // ---- the end of a run ---------------------------------------------------------------------------
 
-void Registers::finish() {
+void RegisterWorkload::finish() {
   stopped_ = true;
   for (uint32_t key = 0; key < histories_.size(); ++key) {
     attempt(add_request(clients_[key % clients_.size()], key));
   }
 }
 
-std::string Registers::unfinished() {
+std::string RegisterWorkload::unfinished() {
   const Request& request = requests_.begin()->second;
   return "register " + std::to_string(request.key) + " still waits for " + show(request.op);
 }
 
-std::string Registers::check() {
+std::string RegisterWorkload::check() {
   while (!requests_.empty()) {
     end_unknown(requests_.begin()->second);
   }

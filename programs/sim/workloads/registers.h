@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Registers: the main workload, which runs in every simulation. Random clients read and write
-// registers through random nodes. In even-numbered registers, every write stores a unique value.
-// Odd-numbered registers are counters.
+// RegisterWorkload: the main workload, which runs in every simulation. Random clients read and
+// write registers through random nodes. In even-numbered registers, every write stores a unique
+// value. Odd-numbered registers are counters.
 //
 // Most registers are Redis keys. Their clients send RESP bytes to the real connection code: single
 // commands, pipelines, MULTI, WATCH, ONCE, and READ at each consistency level. The remaining
@@ -28,9 +28,9 @@
 
 namespace quorate::sim {
 
-class Registers final : public Workload {
+class RegisterWorkload final : public Workload {
  public:
-  explicit Registers(Cluster& cluster);
+  explicit RegisterWorkload(Cluster& cluster);
 
   void start() override;
   // Reads every register once; idle() is true when all reads have been answered.
@@ -98,7 +98,7 @@ class Registers final : public Workload {
 
   void on_failure(Request& request, const Status& status);
   void on_result(Request& request, bool ok, int64_t value);
-  void check_monotonic(const Request& request, NodeId asked, const state::Origin& origin);
+  void check_monotonic(const Request& request, NodeId asked, const state::AnswerOrigin& origin);
   void end_unknown(Request& request);
   void end(Request& request);
   void release_client(Request& request);
@@ -119,7 +119,7 @@ class Registers final : public Workload {
   std::vector<std::vector<Operation>> histories_;  // by register
   // The highest log index at which a replica has served an eventual read. Later reads must not see
   // a lower index. The key is (process, group, incarnation of the replica from Cluster::birth()).
-  std::map<std::tuple<LifeId, GroupId, uint64_t>, Index> seen_index_;
+  std::map<std::tuple<IncarnationId, GroupId, uint64_t>, Index> seen_index_;
   std::vector<uint32_t> written_to_;  // for each unique value, the register that it was written to
   uint64_t operations_ = 0;
   uint64_t answered_ = 0;

@@ -18,18 +18,18 @@ namespace quorate::sim {
 namespace {
 
 template <class M>
-void add_machine(const Plan&, state::SpillDisk&, state::Registry& registry) {
+void add_machine(const SimulationPlan&, state::SpillDisk&, state::Registry& registry) {
   registry.add(M::kService, [] { return state::host<M>(); });
 }
 
-void add_queues(const Plan&, state::SpillDisk& disk, state::Registry& registry) {
+void add_queues(const SimulationPlan&, state::SpillDisk& disk, state::Registry& registry) {
   // Use small blocks, so that most message bodies are written to spill files and read back.
   const service::queue::State::Options options = {.disk = &disk, .spill_block_bytes = 4096};
   registry.add(state::ServiceId::kQueue,
                [options] { return state::host<service::queue::State>(options); });
 }
 
-void add_keys(const Plan& plan, state::SpillDisk&, state::Registry& registry) {
+void add_keys(const SimulationPlan& plan, state::SpillDisk&, state::Registry& registry) {
   kv::State::Options options;
   options.cleanup_items = plan.cleanup_items;
   options.make_interpreter = redis::make_lua;
@@ -37,40 +37,46 @@ void add_keys(const Plan& plan, state::SpillDisk&, state::Registry& registry) {
 }
 
 template <class D>
-std::unique_ptr<Frontend> open_frontend(const Frontend::Parts& parts) {
+std::unique_ptr<Frontend> open_frontend(const Frontend::Dependencies& parts) {
   return std::make_unique<D>(parts.node);
 }
 
 constexpr SimulatedService kSimulated[] = {
-    {.is_used = [](const Plan& plan) { return plan.cached_percent + plan.write_back_clients != 0; },
+    {.is_used =
+         [](const SimulationPlan& plan) {
+           return plan.cached_percent + plan.write_back_clients != 0;
+         },
      .add =
-         [](const Plan&, state::SpillDisk&, state::Registry& registry) {
+         [](const SimulationPlan&, state::SpillDisk&, state::Registry& registry) {
            registry.add(state::ServiceId::kCache, [] { return state::host<coherence::State>(); });
          },
      .cached =
-         [](coherence::Rules& rules) {
+         [](coherence::CachingRules& rules) {
            rules.add(state::ServiceId::kKv, service::cache::kv_rule());
          }},
-    {.is_used = [](const Plan& plan) { return plan.lock_clients + plan.document_clients != 0; },
+    {.is_used =
+         [](const SimulationPlan& plan) { return plan.lock_clients + plan.document_clients != 0; },
      .add = add_machine<service::lock::State>,
      .open = open_frontend<LockFrontend>},
-    {.is_used = [](const Plan&) { return true; },
+    {.is_used = [](const SimulationPlan&) { return true; },
      .add = add_queues,
-     .open = open_frontend<AdministratorFrontend>},
-    {.is_used = [](const Plan& plan) { return plan.queue_clients != 0; },
+     .open = open_frontend<QueueAdminFrontend>},
+    {.is_used = [](const SimulationPlan& plan) { return plan.queue_clients != 0; },
      .open = open_frontend<VerbFrontend<service::queue::State>>},
-    {.is_used = [](const Plan& plan) { return plan.stream_workers != 0; },
+    {.is_used = [](const SimulationPlan& plan) { return plan.stream_workers != 0; },
      .add = add_machine<service::stream::State>,
      .open = open_frontend<VerbFrontend<service::stream::State>>},
-    {.is_used = [](const Plan& plan) { return plan.task_workers != 0; },
+    {.is_used = [](const SimulationPlan& plan) { return plan.task_workers != 0; },
      .add = add_machine<service::task::State>,
      .open = open_frontend<VerbFrontend<service::task::State>>},
-    {.is_used = [](const Plan&) { return true; }, .add = add_keys, .open = open_redis_frontend},
-    {.is_used = [](const Plan& plan) { return plan.store_clients != 0; },
-     .open = open_frontend<StoreFrontend>},
-    {.is_used = [](const Plan& plan) { return plan.write_back_clients != 0; },
+    {.is_used = [](const SimulationPlan&) { return true; },
+     .add = add_keys,
+     .open = open_redis_frontend},
+    {.is_used = [](const SimulationPlan& plan) { return plan.store_clients != 0; },
+     .open = open_frontend<KvFrontend>},
+    {.is_used = [](const SimulationPlan& plan) { return plan.write_back_clients != 0; },
      .add =
-         [](const Plan&, state::SpillDisk&, state::Registry& registry) {
+         [](const SimulationPlan&, state::SpillDisk&, state::Registry& registry) {
            registry.add(state::ServiceId::kMeta, [] { return state::host<meta::State>(); });
          },
      .open = open_frontend<VerbFrontend<service::cache::Verbs>>},

@@ -19,7 +19,7 @@ class LockFrontend final : public Frontend {
 
   [[nodiscard]] service::lock::Api& api() { return api_; }
   [[nodiscard]] kv::Api& kv() { return kv_; }
-  [[nodiscard]] const service::lock::Detector& detector() const { return detector_; }
+  [[nodiscard]] const service::lock::DeadlockDetector& detector() const { return detector_; }
   [[nodiscard]] bool needs_polls() const override { return true; }
   void poll(Instant now) override {
     poll_if_due(api_, now);
@@ -28,15 +28,15 @@ class LockFrontend final : public Frontend {
 
  private:
   service::lock::Api api_;
-  service::lock::Detector detector_;
+  service::lock::DeadlockDetector detector_;
   kv::Api kv_;
 };
 
-// StoreFrontend: the key-value API of one node, and its watches. Keyspace n is stored entirely in
+// The key-value API of one node, and its watches. Keyspace n is stored entirely in
 // Raft group n, because unique indexes and revisions work only within one group.
-class StoreFrontend final : public Frontend {
+class KvFrontend final : public Frontend {
  public:
-  explicit StoreFrontend(node::Node& node) : api_(node), watches_(api_) {
+  explicit KvFrontend(node::Node& node) : api_(node), watches_(api_) {
     for (uint32_t number = 1; number <= node.groups(); ++number) {
       api_.define(kv::KeyspaceId(number), {GroupId(number)});
     }

@@ -28,9 +28,10 @@ kv::KeyspaceId keyspace_of(GroupId group) { return kv::KeyspaceId(group.value())
 
 // Receives the watch events of one node for a watcher. It ignores them once the watcher has moved
 // to another node, or the node has crashed.
-class Store::Ear : public kv::Watches::Sink {
+class KvWorkload::WatcherSink : public kv::Watches::Sink {
  public:
-  Ear(Store& store, Watcher& watcher) : store_(store), watcher_(watcher), node_(watcher.node) {}
+  WatcherSink(KvWorkload& store, Watcher& watcher)
+      : store_(store), watcher_(watcher), node_(watcher.node) {}
   void leave() { left_ = true; }
   [[nodiscard]] bool has_room() const override { return true; }
   [[nodiscard]] bool has_left() const override { return left_; }
@@ -62,13 +63,13 @@ class Store::Ear : public kv::Watches::Sink {
  private:
   [[nodiscard]] bool hears() const { return !left_ && store_.cluster_.speaks(node_); }
 
-  Store& store_;
+  KvWorkload& store_;
   Watcher& watcher_;
   const NodeId node_;
   bool left_ = false;
 };
 
-Store::Store(Cluster& cluster)
+KvWorkload::KvWorkload(Cluster& cluster)
     : Workload(cluster, cluster.plan().store_clients),
       judge_(kKeysMax),
       clients_(cluster.plan().store_clients),
@@ -81,7 +82,7 @@ Store::Store(Cluster& cluster)
   }
 }
 
-void Store::start() {
+void KvWorkload::start() {
   for (Client& client : clients_) {
     rest(client);
   }
@@ -90,7 +91,7 @@ void Store::start() {
   }
 }
 
-void Store::rest(Client& client) {
+void KvWorkload::rest(Client& client) {
   client.busy = false;
   ++client.operation;
   world_.after(pause(), [this, &client, operation = client.operation] {
@@ -100,7 +101,7 @@ void Store::rest(Client& client) {
   });
 }
 
-void Store::begin(Client& client) {
+void KvWorkload::begin(Client& client) {
   const uint64_t operation = ++client.operation;
   client.group = GroupId(static_cast<uint32_t>(1 + prng_.below(cluster_.plan().groups)));
   client.node = cluster_.any_entry_node(prng_);
@@ -114,7 +115,7 @@ void Store::begin(Client& client) {
   // Run the request inside the node's simulated process, so that it is delayed if the node is
   // paused, and dropped if the node dies.
   world_.after(cluster_.life(client.node), Duration(), [this, &client, operation] {
-    StoreFrontend* const frontend = cluster_.frontend<StoreFrontend>(client.node);
+    KvFrontend* const frontend = cluster_.frontend<KvFrontend>(client.node);
     if (client.operation == operation && frontend != nullptr && cluster_.speaks(client.node)) {
       const uint64_t step = prepared_[client.group];
       if (step < kStepsOfPreparing) {
@@ -131,11 +132,11 @@ void Store::begin(Client& client) {
   });
 }
 
-bool Store::hears(Client& client, uint64_t operation, NodeId node, const Status& status) {
+bool KvWorkload::hears(Client& client, uint64_t operation, NodeId node, const Status& status) {
   if (client.operation != operation || !cluster_.speaks(node)) {
     return false;
   }
-  if (status.ok() || row_of(status.code()).retry == Retry::kNo) {
+  if (status.ok() || row_of(status.code()).retry == RetrySafety::kNo) {
     ++answered_;
   }
   rest(client);
@@ -144,9 +145,9 @@ bool Store::hears(Client& client, uint64_t operation, NodeId node, const Status&
 
 // ---- writes ------------------------------------------------------------------------------------
 
-void Store::prepare(Client& client, kv::Api& api, uint64_t step) {
+void KvWorkload::prepare(Client& client, kv::Api& api, uint64_t step) {
   const auto done = [this, &client, step, operation = client.operation, node = client.node](
-                        const Result<kv::Settled>& settled, const state::Origin&) {
+                        const Result<kv::AdminResult>& settled, const state::AnswerOrigin&) {
     if (hears(client, operation, node, settled.status())) {
       prepared(client, step, settled.status());
     }
@@ -164,13 +165,13 @@ void Store::prepare(Client& client, kv::Api& api, uint64_t step) {
   }
 }
 
-void Store::prepared(Client& client, uint64_t step, const Status& status) {
+void KvWorkload::prepared(Client& client, uint64_t step, const Status& status) {
   if (status.ok() && prepared_[client.group] == step) {
     ++prepared_[client.group];
   }
 }
 
-void Store::act(Client& client, kv::Api& api) {
+void KvWorkload::act(Client& client, kv::Api& api) {
   const uint64_t draw = prng_.below(100);
   if (draw < 42) {
     put(client, api);
@@ -191,7 +192,7 @@ void Store::act(Client& client, kv::Api& api) {
   }
 }
 
-StoreValue Store::any_value() {
+StoreValue KvWorkload::any_value() {
   StoreValue value;
   if (prng_.bernoulli(4, 5)) {
     value.number = prng_.below(kNumbers);
@@ -202,7 +203,7 @@ StoreValue Store::any_value() {
   return value;
 }
 
-std::string Store::make(StoreValue value) {
+std::string KvWorkload::make(StoreValue value) {
   std::string text = "{\"id\":" + std::to_string(next_value_++);
   if (value.number) {
     text += ",\"n\":" + std::to_string(*value.number);
@@ -216,26 +217,26 @@ std::string Store::make(StoreValue value) {
   return text;
 }
 
-void Store::put(Client& client, kv::Api& api) {
+void KvWorkload::put(Client& client, kv::Api& api) {
   const StoreValue value = any_value();
   const std::string key = "k" + std::to_string(prng_.below(kStoreKeys));
   const std::string text = make(value);
-  kv::Lifetime lifetime;
+  kv::Expiration lifetime;
   Duration lasts;
   if (prng_.bernoulli(1, 4)) {
     lasts = Duration::millis(prng_.between(200, 1'500));
-    lifetime = kv::Lifetime::lasting(lasts);
+    lifetime = kv::Expiration::lasting(lasts);
   }
   api.write(
       kv::Put{
           .keyspace = keyspace_of(client.group), .key = key, .value = text, .lifetime = lifetime},
       {.timeout = cluster_.plan().attempt},
       [this, &client, operation = client.operation, node = client.node, key, text, value, lasts](
-          const Result<kv::Written>& written, const state::Origin& origin) {
+          const Result<kv::PutResult>& written, const state::AnswerOrigin& origin) {
         if (!hears(client, operation, node, written.status())) {
           return;
         }
-        StoreJudge::Group& group = judge_.of(client.group);
+        KvChecker::Group& group = judge_.of(client.group);
         if (written.ok()) {
           group.told.push_back({written->revision.value(), key, text});
           if (lasts > Duration()) {
@@ -253,7 +254,7 @@ void Store::put(Client& client, kv::Api& api) {
       });
 }
 
-void Store::put_many(Client& client, kv::Api& api) {
+void KvWorkload::put_many(Client& client, kv::Api& api) {
   const std::string first = "k" + std::to_string(prng_.below(kStoreKeys));
   // Append "0" to get a second, different key: "k3" becomes "k30".
   const std::string last = first + "0";
@@ -264,14 +265,14 @@ void Store::put_many(Client& client, kv::Api& api) {
   command.items.push_back({.key = last, .value = text});
   api.put_many(command, {.timeout = cluster_.plan().attempt},
                [this, &client, operation = client.operation, node = client.node, last, text](
-                   const Result<kv::Stored>& stored, const state::Origin&) {
+                   const Result<kv::PutManyResult>& stored, const state::AnswerOrigin&) {
                  if (hears(client, operation, node, stored.status()) && stored.ok()) {
                    judge_.of(client.group).told.push_back({stored->revision.value(), last, text});
                  }
                });
 }
 
-void Store::put_pair(Client& client, kv::Api& api, bool first) {
+void KvWorkload::put_pair(Client& client, kv::Api& api, bool first) {
   kv::Txn txn{.keyspace = keyspace_of(client.group)};
   std::string texts[2];
   StoreValue value;
@@ -284,7 +285,7 @@ void Store::put_pair(Client& client, kv::Api& api, bool first) {
   }
   api.txn(txn, {.timeout = cluster_.plan().attempt},
           [this, &client, operation = client.operation, node = client.node, text = texts[1], first](
-              const Result<kv::TxnDone>& done, const state::Origin&) {
+              const Result<kv::TxnResult>& done, const state::AnswerOrigin&) {
             if (!hears(client, operation, node, done.status()) || !done.ok()) {
               return;
             }
@@ -297,21 +298,21 @@ void Store::put_pair(Client& client, kv::Api& api, bool first) {
           });
 }
 
-void Store::remove(Client& client, kv::Api& api) {
+void KvWorkload::remove(Client& client, kv::Api& api) {
   const std::string key = "k" + std::to_string(prng_.below(kStoreKeys));
   api.write(kv::Delete{.keyspace = keyspace_of(client.group), .key = key},
             {.timeout = cluster_.plan().attempt},
             [this, &client, operation = client.operation, node = client.node](
-                const Result<kv::Removed>& removed, const state::Origin&) {
+                const Result<kv::DeleteResult>& removed, const state::AnswerOrigin&) {
               (void)hears(client, operation, node, removed.status());
             });
 }
 
 // Randomly creates or drops the index "late", to test building and removing an index under load.
-void Store::turn_index(Client& client, kv::Api& api) {
+void KvWorkload::turn_index(Client& client, kv::Api& api) {
   const kv::WriteOptions options{.timeout = cluster_.plan().attempt};
   const auto done = [this, &client, operation = client.operation, node = client.node](
-                        const Result<kv::Settled>& settled, const state::Origin&) {
+                        const Result<kv::AdminResult>& settled, const state::AnswerOrigin&) {
     (void)hears(client, operation, node, settled.status());
   };
   if (prng_.bernoulli(1, 2)) {
@@ -323,43 +324,44 @@ void Store::turn_index(Client& client, kv::Api& api) {
 
 // Tests the rate limiter. A bucket starts with kBurst tokens and refills by only one token a year.
 // So it must allow exactly kBurst requests during a simulation.
-void Store::take_token(Client& client, kv::Api& api) {
-  Bucket& bucket = buckets_[client.group];
+void KvWorkload::take_token(Client& client, kv::Api& api) {
+  RateLimitBucket& bucket = buckets_[client.group];
   if (bucket.sent == kTakesPerBucket) {
     bucket = {.number = bucket.number + 1};
   }
   ++bucket.sent;
   const std::string name = "b" + std::to_string(bucket.number);
-  api.write(kv::RateLimit{.keyspace = keyspace_of(client.group),
-                          .name = name,
-                          .burst = kBurst,
-                          .tokens = 1,
-                          .period = Duration::seconds(3600 * 24 * 365)},
-            {.timeout = cluster_.plan().attempt},
-            [this, &client, operation = client.operation, node = client.node,
-             number = bucket.number](const Result<kv::Rated>& rated, const state::Origin&) {
-              if (!hears(client, operation, node, rated.status()) || !rated.ok()) {
-                return;
-              }
-              Bucket& of = buckets_[client.group];
-              if (of.number != number) {
-                return;
-              }
-              if (rated->allowed) {
-                ++of.allowed;
-              }
-              world_.count(rated->allowed ? "store_token" : "store_no_token");
-              if (of.allowed > kBurst || (!rated->allowed && of.sent <= kBurst)) {
-                complain("a rate limiter with a burst of " + std::to_string(kBurst) + " gave " +
-                         std::to_string(of.allowed) + " tokens for " + std::to_string(of.sent) +
-                         " requests");
-              }
-            });
+  api.write(
+      kv::RateLimit{.keyspace = keyspace_of(client.group),
+                    .name = name,
+                    .burst = kBurst,
+                    .tokens = 1,
+                    .period = Duration::seconds(3600 * 24 * 365)},
+      {.timeout = cluster_.plan().attempt},
+      [this, &client, operation = client.operation, node = client.node, number = bucket.number](
+          const Result<kv::RateLimitResult>& rated, const state::AnswerOrigin&) {
+        if (!hears(client, operation, node, rated.status()) || !rated.ok()) {
+          return;
+        }
+        RateLimitBucket& of = buckets_[client.group];
+        if (of.number != number) {
+          return;
+        }
+        if (rated->allowed) {
+          ++of.allowed;
+        }
+        world_.count(rated->allowed ? "store_token" : "store_no_token");
+        if (of.allowed > kBurst || (!rated->allowed && of.sent <= kBurst)) {
+          complain("a rate limiter with a burst of " + std::to_string(kBurst) + " gave " +
+                   std::to_string(of.allowed) + " tokens for " + std::to_string(of.sent) +
+                   " requests");
+        }
+      });
 }
 
 // ---- reads -------------------------------------------------------------------------------------
 
-void Store::get(Client& client, kv::Api& api) {
+void KvWorkload::get(Client& client, kv::Api& api) {
   const std::string key = "k" + std::to_string(prng_.below(kStoreKeys));
   const auto mode =
       prng_.bernoulli(1, 2) ? state::Consistency::kLinearizable : state::Consistency::kFollower;
@@ -367,7 +369,7 @@ void Store::get(Client& client, kv::Api& api) {
           {.mode = {.consistency = mode, .bound = {}}, .timeout = cluster_.plan().attempt},
           [this, &client, operation = client.operation, node = client.node, key,
            asked = clock_of(client.node),
-           when = world_.now()](const Result<kv::Found>& found, const state::Origin&) {
+           when = world_.now()](const Result<kv::GetResult>& found, const state::AnswerOrigin&) {
             if (hears(client, operation, node, found.status()) &&
                 (found.ok() || found.status().code() == Code::kNotFound)) {
               const kv::Item item = found.ok() ? found->item : kv::Item();
@@ -380,7 +382,7 @@ void Store::get(Client& client, kv::Api& api) {
 
 // Returns the node's wall-clock time. Returns zero if the plan injects clock errors, because the
 // checks must then not rely on the clock.
-Stamp Store::clock_of(NodeId node) {
+Stamp KvWorkload::clock_of(NodeId node) {
   const std::vector<FaultRule>& faults = cluster_.plan().faults;
   const bool is_right = std::none_of(faults.begin(), faults.end(), [](const FaultRule& rule) {
     return rule.kind == "wrong_clock" || rule.kind == "jump";
@@ -393,16 +395,16 @@ Stamp Store::clock_of(NodeId node) {
 
 // Reads a key without occupying a simulated client, and records the result for the checker. This
 // lets a read be timed to coincide with the key's expiry.
-void Store::background_read(GroupId group, const std::string& key) {
+void KvWorkload::background_read(GroupId group, const std::string& key) {
   const NodeId node = cluster_.any_entry_node(prng_);
-  StoreFrontend* const frontend = cluster_.frontend<StoreFrontend>(node);
+  KvFrontend* const frontend = cluster_.frontend<KvFrontend>(node);
   if (stopped_ || frontend == nullptr || !cluster_.speaks(node)) {
     return;
   }
   frontend->api().get(
       {keyspace_of(group), key}, {.timeout = cluster_.plan().attempt},
       [this, group, node, key, floor = judge_.known(group), asked = clock_of(node),
-       when = world_.now()](const Result<kv::Found>& found, const state::Origin&) {
+       when = world_.now()](const Result<kv::GetResult>& found, const state::AnswerOrigin&) {
         if (cluster_.speaks(node) && found.ok()) {
           judge_.of(group).got.push_back({floor, asked, when, found->item.modified.value(), key,
                                           std::string(found->item.value)});
@@ -410,8 +412,8 @@ void Store::background_read(GroupId group, const std::string& key) {
       });
 }
 
-void Store::find(Client& client, kv::Api& api) {
-  StoreJudge::Search search;
+void KvWorkload::find(Client& client, kv::Api& api) {
+  KvChecker::ObservedLookup search;
   search.floor = client.floor;
   const bool is_late = prng_.bernoulli(1, 4);
   search.by_owner = !is_late && prng_.bernoulli(1, 3);
@@ -439,19 +441,19 @@ void Store::find(Client& client, kv::Api& api) {
                  .backwards = prng_.bernoulli(1, 4)};
   api.find(query, {.mode = {.consistency = mode, .bound = {}}, .timeout = cluster_.plan().attempt},
            [this, &client, operation = client.operation, node = client.node, search, is_late](
-               const Result<kv::Hits>& hits, const state::Origin&) mutable {
+               const Result<kv::FindResult>& hits, const state::AnswerOrigin&) mutable {
              if (!hears(client, operation, node, hits.status())) {
                return;
              }
              if (hits.ok()) {
-               for (const kv::Hit& hit : hits->hits) {
+               for (const kv::IndexHit& hit : hits->hits) {
                  search.hits.push_back({std::string(hit.key()), std::string(hit.item.value),
                                         hit.item.modified.value()});
                }
                search.revision = hits->revision.value();
                world_.count(is_late ? "store_found_late" : "store_found");
                judge_.of(client.group).searches.push_back(std::move(search));
-             } else if (!is_late && row_of(hits.status().code()).retry == Retry::kNo) {
+             } else if (!is_late && row_of(hits.status().code()).retry == RetrySafety::kNo) {
                complain("a query of a ready index was rejected: " + hits.status().to_string());
              }
            });
@@ -459,7 +461,7 @@ void Store::find(Client& client, kv::Api& api) {
 
 // ---- watches -----------------------------------------------------------------------------------
 
-void Store::follow(Watcher& watcher) {
+void KvWorkload::follow(Watcher& watcher) {
   const bool is_lost = watcher.ear == nullptr || watcher.ear->has_left() ||
                        cluster_.life(watcher.node) != watcher.life ||
                        cluster_.is_paused(watcher.node);
@@ -469,24 +471,24 @@ void Store::follow(Watcher& watcher) {
   world_.after(kFollow, [this, &watcher] { follow(watcher); });
 }
 
-void Store::open(Watcher& watcher) {
+void KvWorkload::open(Watcher& watcher) {
   if (watcher.ear != nullptr) {
     watcher.ear->leave();
     watcher.ear.reset();
   }
   watcher.node = cluster_.any_entry_node(prng_);
   watcher.life = cluster_.life(watcher.node);
-  StoreFrontend* const frontend = cluster_.frontend<StoreFrontend>(watcher.node);
+  KvFrontend* const frontend = cluster_.frontend<KvFrontend>(watcher.node);
   if (frontend == nullptr || cluster_.is_paused(watcher.node)) {
     return;
   }
-  watcher.ear = std::make_shared<Ear>(*this, watcher);
+  watcher.ear = std::make_shared<WatcherSink>(*this, watcher);
   world_.after(watcher.life, Duration(), [this, &watcher, ear = watcher.ear] {
-    StoreFrontend* const open = cluster_.frontend<StoreFrontend>(watcher.node);
+    KvFrontend* const open = cluster_.frontend<KvFrontend>(watcher.node);
     if (ear->has_left() || open == nullptr) {
       return;
     }
-    kv::Watches::Spec spec{.keyspace = keyspace_of(watcher.group), .prefix = watcher.prefix};
+    kv::Watches::WatchSpec spec{.keyspace = keyspace_of(watcher.group), .prefix = watcher.prefix};
     if (watcher.started) {
       world_.count("store_watch_resumed");
       spec.after.push_back({watcher.group, Revision(watcher.watched.through)});
@@ -495,20 +497,20 @@ void Store::open(Watcher& watcher) {
   });
 }
 
-void Store::on_end(Watcher& watcher, const Status& status) {
+void KvWorkload::on_end(Watcher& watcher, const Status& status) {
   if (status.code() == Code::kPreconditionFailed) {
     world_.count("store_watch_compacted");
     judge_.of(watcher.group).watched.push_back(std::exchange(watcher.watched, {}));
     watcher.watched.prefix = watcher.prefix;
     watcher.started = false;
-  } else if (row_of(status.code()).retry == Retry::kNo) {
+  } else if (row_of(status.code()).retry == RetrySafety::kNo) {
     complain("watcher " + std::to_string(watcher.number) + " is refused: " + status.to_string());
   }
 }
 
 // ---- the end of the simulation ------------------------------------------------------------------
 
-void Store::after_event(NodeId id) {
+void KvWorkload::after_event(NodeId id) {
   node::Node* const node = clients_.empty() ? nullptr : cluster_.node(id);
   if (node == nullptr) {
     return;
@@ -528,9 +530,9 @@ void Store::after_event(NodeId id) {
   }
 }
 
-bool Store::idle() { return unfinished().empty(); }
+bool KvWorkload::idle() { return unfinished().empty(); }
 
-std::string Store::unfinished() {
+std::string KvWorkload::unfinished() {
   for (const Client& client : clients_) {
     if (client.busy) {
       return "a client at node " + std::to_string(client.node.value());
@@ -545,7 +547,7 @@ std::string Store::unfinished() {
   return "";
 }
 
-std::string Store::check() {
+std::string KvWorkload::check() {
   for (Watcher& watcher : watchers_) {
     judge_.of(watcher.group).watched.push_back(watcher.watched);
   }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Store: the workload for the key-value service. Its clients and watchers send random requests to
-// random nodes.
+// KvWorkload: the workload for the key-value service. Its clients and watchers send random requests
+// to random nodes.
 //
 // Each Raft group has its own keyspace with a quota. Two indexes, one of them unique, are created
 // before the first key is written. A third index is created and dropped under load. Clients put and
@@ -22,9 +22,9 @@
 
 namespace quorate::sim {
 
-class Store final : public Workload {
+class KvWorkload final : public Workload {
  public:
-  explicit Store(Cluster& cluster);
+  explicit KvWorkload(Cluster& cluster);
 
   void start() override;
   void after_event(NodeId id) override;
@@ -37,7 +37,7 @@ class Store final : public Workload {
   [[nodiscard]] uint64_t answered() const { return answered_; }
 
  private:
-  class Ear;
+  class WatcherSink;
   struct Client {
     uint64_t operation = 0;  // responses to earlier operations are ignored
     bool busy = false;
@@ -50,12 +50,12 @@ class Store final : public Workload {
     GroupId group;
     std::string prefix;
     NodeId node;
-    LifeId life;
-    std::shared_ptr<Ear> ear;
+    IncarnationId life;
+    std::shared_ptr<WatcherSink> ear;
     bool started = false;  // the watch has a revision from which it can resume
-    StoreJudge::Watched watched;
+    KvChecker::ObservedWatch watched;
   };
-  struct Bucket {
+  struct RateLimitBucket {
     uint64_t number = 0;
     uint64_t sent = 0;
     uint64_t allowed = 0;
@@ -88,11 +88,11 @@ class Store final : public Workload {
   void open(Watcher& watcher);
   void on_end(Watcher& watcher, const Status& status);
 
-  StoreJudge judge_;
+  KvChecker judge_;
   std::vector<Client> clients_;
   std::vector<Watcher> watchers_;
   std::map<GroupId, uint64_t> prepared_;  // the number of setup steps that have succeeded, by group
-  std::map<GroupId, Bucket> buckets_;
+  std::map<GroupId, RateLimitBucket> buckets_;
   std::map<std::pair<NodeId, GroupId>, Index> applied_;
   uint64_t next_value_ = 1;
   uint64_t operations_ = 0;

@@ -27,8 +27,8 @@ std::string at(uint64_t revision) { return " at revision " + std::to_string(revi
 
 }  // namespace
 
-void StoreJudge::learn(GroupId group, const kv::State& state, Index applied, Instant now) {
-  Truth& truth = truths_[group];
+void KvChecker::learn(GroupId group, const kv::State& state, Index applied, Instant now) {
+  CommittedHistory& truth = truths_[group];
   truth.revisions.emplace(applied, state.revision().value());
   const Revision known(truth.events.size());
   if (truth.gap || state.revision() <= known) {
@@ -39,8 +39,8 @@ void StoreJudge::learn(GroupId group, const kv::State& state, Index applied, Ins
     return;
   }
   std::deque<std::string> unpacked;
-  state.history().visit(known, [&](kv::History::Entry& entry) {
-    kv::History::open(entry, unpacked);
+  state.history().visit(known, [&](kv::ChangeHistory::Entry& entry) {
+    kv::ChangeHistory::open(entry, unpacked);
     truth.events.push_back({.kind = entry.change.kind,
                             .is_ours = entry.keyspace.value() == group.value(),
                             .key = std::string(entry.change.key),
@@ -52,7 +52,7 @@ void StoreJudge::learn(GroupId group, const kv::State& state, Index applied, Ins
   });
 }
 
-uint64_t StoreJudge::known(GroupId group) const {
+uint64_t KvChecker::known(GroupId group) const {
   const auto found = truths_.find(group);
   if (found == truths_.end()) {
     return 0;
@@ -60,11 +60,11 @@ uint64_t StoreJudge::known(GroupId group) const {
   return found->second.events.size();
 }
 
-bool StoreJudge::has_gap() const {
+bool KvChecker::has_gap() const {
   return std::any_of(truths_.begin(), truths_.end(), [](const auto& it) { return it.second.gap; });
 }
 
-std::string StoreJudge::judge() const {
+std::string KvChecker::judge() const {
   for (const auto& [id, group] : groups_) {
     const auto truth = truths_.find(id);
     if (truth == truths_.end() || truth->second.gap) {
@@ -78,10 +78,10 @@ std::string StoreJudge::judge() const {
   return "";
 }
 
-std::string StoreJudge::judge(const Truth& truth, const Group& group) const {
-  Case it{truth, group, {}, {}};
-  std::multimap<uint64_t, const Search*> searches;
-  for (const Search& search : group.searches) {
+std::string KvChecker::judge(const CommittedHistory& truth, const Group& group) const {
+  CheckContext it{truth, group, {}, {}};
+  std::multimap<uint64_t, const ObservedLookup*> searches;
+  for (const ObservedLookup& search : group.searches) {
     searches.emplace(search.revision, &search);
   }
   std::string why;
@@ -106,7 +106,7 @@ std::string StoreJudge::judge(const Truth& truth, const Group& group) const {
 
 // Applies the change with this revision to the checker's model of the keyspace, and checks that the
 // change was valid. Returns a description of the violation, or "".
-std::string StoreJudge::happen(Case& it, uint64_t revision) const {
+std::string KvChecker::happen(CheckContext& it, uint64_t revision) const {
   const Event& event = it.truth.events[revision - 1];
   if (!event.is_ours || !is_of_a_key(event.kind)) {
     return "";
@@ -127,7 +127,7 @@ std::string StoreJudge::happen(Case& it, uint64_t revision) const {
   if (before != it.keys.end()) {
     const StoreValue& old = value_of(before->second.value);
     if (old.owner) {
-      for (Tenure& tenure : it.tenures[*old.owner]) {
+      for (OwnershipRange& tenure : it.tenures[*old.owner]) {
         if (tenure.key == event.key) {
           tenure.end = std::min(tenure.end, revision);
         }
@@ -147,7 +147,7 @@ std::string StoreJudge::happen(Case& it, uint64_t revision) const {
   return why;
 }
 
-std::string StoreJudge::judge_put(const Case& it, uint64_t revision) const {
+std::string KvChecker::judge_put(const CheckContext& it, uint64_t revision) const {
   const Event& event = it.truth.events[revision - 1];
   const StoreValue& value = value_of(event.value);
   for (const auto& [key, live] : it.keys) {
@@ -169,7 +169,7 @@ std::string StoreJudge::judge_put(const Case& it, uint64_t revision) const {
   return "";
 }
 
-std::string StoreJudge::judge(const Case& it, const Search& search) const {
+std::string KvChecker::judge(const CheckContext& it, const ObservedLookup& search) const {
   const std::string name = search.by_owner ? "the unique index" : "an index";
   if (search.revision < search.floor) {
     return name + " was read" + at(search.revision) + ", older than the required revision " +
@@ -179,7 +179,7 @@ std::string StoreJudge::judge(const Case& it, const Search& search) const {
   // The replica had applied this revision, so its clock was at least at the revision's timestamp.
   // Keys that had expired by then must not be in the result.
   const Stamp now = search.revision == 0 ? Stamp() : it.truth.events[search.revision - 1].at;
-  for (const Hit& hit : search.hits) {
+  for (const LookupHit& hit : search.hits) {
     const auto live = it.keys.find(hit.key);
     if (!seen.insert(hit.key).second) {
       return name + " has " + hit.key + " twice" + at(search.revision);
@@ -203,7 +203,7 @@ std::string StoreJudge::judge(const Case& it, const Search& search) const {
   return "";
 }
 
-std::string StoreJudge::judge(const Case& it, const Told& told) {
+std::string KvChecker::judge(const CheckContext& it, const ObservedWrite& told) {
   if (told.revision == 0 || told.revision > it.truth.events.size()) {
     return told.key + " was written" + at(told.revision) + ", which does not exist";
   }
@@ -215,7 +215,7 @@ std::string StoreJudge::judge(const Case& it, const Told& told) {
   return told.key + " was not written" + at(told.revision);
 }
 
-std::string StoreJudge::judge(const Case& it, const Got& got) {
+std::string KvChecker::judge(const CheckContext& it, const ObservedRead& got) {
   if (got.modified > it.truth.events.size()) {
     return got.key + " was read" + at(got.modified) + ", which does not exist";
   }
@@ -253,14 +253,14 @@ std::string StoreJudge::judge(const Case& it, const Got& got) {
   return "";
 }
 
-std::string StoreJudge::judge(const Case& it, const Refusal& refusal) {
+std::string KvChecker::judge(const CheckContext& it, const UniqueViolation& refusal) {
   // The time of the response is no bound: if a later command of the entry yields, the response is
   // sent before learn() sees the entry's changes.
   const auto seen = it.truth.revisions.lower_bound(refusal.entry);
   const uint64_t last = seen == it.truth.revisions.end() ? it.truth.events.size() : seen->second;
   const auto held = it.tenures.find(refusal.owner);
   if (held != it.tenures.end()) {
-    for (const Tenure& tenure : held->second) {
+    for (const OwnershipRange& tenure : held->second) {
       if (tenure.key != refusal.key && tenure.begin <= last && tenure.end > refusal.floor) {
         return "";
       }
@@ -271,7 +271,7 @@ std::string StoreJudge::judge(const Case& it, const Refusal& refusal) {
          std::to_string(refusal.floor) + " and " + std::to_string(last);
 }
 
-std::string StoreJudge::judge(const Case& it, const Watched& watched) {
+std::string KvChecker::judge(const CheckContext& it, const ObservedWatch& watched) {
   size_t next = 0;
   const uint64_t through = std::min<uint64_t>(watched.through, it.truth.events.size());
   for (uint64_t revision = watched.begin + 1; revision <= through; ++revision) {
@@ -282,7 +282,7 @@ std::string StoreJudge::judge(const Case& it, const Watched& watched) {
     if (next == watched.changes.size() || watched.changes[next].revision != revision) {
       return "a watch did not report " + event.key + at(revision) + " in order";
     }
-    const Heard& heard = watched.changes[next++];
+    const ObservedChange& heard = watched.changes[next++];
     if (heard.key != event.key || heard.kind != event.kind || heard.value != event.value) {
       return "a watch reported " + heard.key + at(revision) + " with a wrong key, kind or value";
     }
@@ -293,7 +293,7 @@ std::string StoreJudge::judge(const Case& it, const Watched& watched) {
   return "a watch reported a change twice or too early" + at(watched.changes[next].revision);
 }
 
-const StoreValue& StoreJudge::value_of(const std::string& text) const {
+const StoreValue& KvChecker::value_of(const std::string& text) const {
   static const StoreValue kNothing;
   const auto found = made_.find(text);
   return found == made_.end() ? kNothing : found->second;

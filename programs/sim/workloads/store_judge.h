@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// StoreJudge: checks the responses that key-value clients received against the changes that the
+// KvChecker: checks the responses that key-value clients received against the changes that the
 // Raft groups actually applied.
 //
 // The reference is each group's own history of changes, taken from the replica that applies them
@@ -44,15 +44,15 @@ struct StoreValue {
   Instant made;  // when the value was created, just before it was sent
 };
 
-class StoreJudge {
+class KvChecker {
  public:
   using Change = kv::Change;
-  struct Told {  // the response to a write
+  struct ObservedWrite {  // the response to a write
     uint64_t revision = 0;
     std::string key;
     std::string value;
   };
-  struct Got {
+  struct ObservedRead {
     uint64_t floor = 0;     // the newest revision applied anywhere when the read began
     Stamp asked;            // when the read began, by the node's clock; zero if clocks are wrong
     Instant when;           // when the read began, in simulated time
@@ -60,46 +60,46 @@ class StoreJudge {
     std::string key;
     std::string value;
   };
-  struct Hit {
+  struct LookupHit {
     std::string key;
     std::string value;
     uint64_t modified = 0;
   };
-  struct Search {
+  struct ObservedLookup {
     uint64_t floor = 0;
     uint64_t revision = 0;
     bool by_owner = false;
     std::optional<uint64_t> wanted;  // the value searched for; if unset, all keys with the field
-    std::vector<Hit> hits;
+    std::vector<LookupHit> hits;
   };
-  struct Refusal {  // a write that was rejected by the unique index
+  struct UniqueViolation {  // a write that was rejected by the unique index
     uint64_t floor = 0;
     Index entry;  // the log entry that contained the write
     std::string key;
     uint64_t owner = 0;
   };
-  struct Heard {
+  struct ObservedChange {
     Change::Kind kind = Change::Kind::kPut;
     uint64_t revision = 0;
     std::string key;
     std::string value;
   };
   // The changes that one watch has received, across all nodes at which it was resumed.
-  struct Watched {
+  struct ObservedWatch {
     std::string prefix;
     uint64_t begin = 0;
     uint64_t through = 0;
-    std::vector<Heard> changes;
+    std::vector<ObservedChange> changes;
   };
   struct Group {
-    std::vector<Told> told;
-    std::vector<Got> got;
-    std::vector<Search> searches;
-    std::vector<Refusal> refusals;
-    std::vector<Watched> watched;
+    std::vector<ObservedWrite> told;
+    std::vector<ObservedRead> got;
+    std::vector<ObservedLookup> searches;
+    std::vector<UniqueViolation> refusals;
+    std::vector<ObservedWatch> watched;
   };
 
-  explicit StoreJudge(uint64_t keys_max) : keys_max_(keys_max) {}
+  explicit KvChecker(uint64_t keys_max) : keys_max_(keys_max) {}
 
   void made(const std::string& text, const StoreValue& value) { made_[text] = value; }
   // Copies any new changes from the replica's change history. These copies are the ground truth
@@ -124,39 +124,39 @@ class StoreJudge {
     Stamp expires;
     Instant seen;
   };
-  struct Truth {
+  struct CommittedHistory {
     std::map<Index, uint64_t> revisions;  // the revision that was first seen at each applied index
     std::vector<Event> events;            // events[i] has revision i + 1
     bool gap = false;
   };
-  struct Live {
+  struct LiveValue {
     std::string value;
     Stamp expires;
     Duration life;
     uint64_t modified = 0;
   };
-  using Keys = std::map<std::string, Live>;
+  using Keys = std::map<std::string, LiveValue>;
   // The range of revisions during which a key held one value of the unique index.
-  struct Tenure {
+  struct OwnershipRange {
     std::string key;
     uint64_t begin = 0;
     uint64_t end = UINT64_MAX;
   };
-  struct Case {
-    const Truth& truth;
+  struct CheckContext {
+    const CommittedHistory& truth;
     const Group& group;
     Keys keys;
-    std::map<uint64_t, std::vector<Tenure>> tenures;
+    std::map<uint64_t, std::vector<OwnershipRange>> tenures;
   };
 
-  [[nodiscard]] std::string judge(const Truth& truth, const Group& group) const;
-  [[nodiscard]] std::string happen(Case& it, uint64_t revision) const;
-  [[nodiscard]] std::string judge_put(const Case& it, uint64_t revision) const;
-  [[nodiscard]] std::string judge(const Case& it, const Search& search) const;
-  [[nodiscard]] static std::string judge(const Case& it, const Told& told);
-  [[nodiscard]] static std::string judge(const Case& it, const Got& got);
-  [[nodiscard]] static std::string judge(const Case& it, const Refusal& refusal);
-  [[nodiscard]] static std::string judge(const Case& it, const Watched& watched);
+  [[nodiscard]] std::string judge(const CommittedHistory& truth, const Group& group) const;
+  [[nodiscard]] std::string happen(CheckContext& it, uint64_t revision) const;
+  [[nodiscard]] std::string judge_put(const CheckContext& it, uint64_t revision) const;
+  [[nodiscard]] std::string judge(const CheckContext& it, const ObservedLookup& search) const;
+  [[nodiscard]] static std::string judge(const CheckContext& it, const ObservedWrite& told);
+  [[nodiscard]] static std::string judge(const CheckContext& it, const ObservedRead& got);
+  [[nodiscard]] static std::string judge(const CheckContext& it, const UniqueViolation& refusal);
+  [[nodiscard]] static std::string judge(const CheckContext& it, const ObservedWatch& watched);
   [[nodiscard]] const StoreValue& value_of(const std::string& text) const;
   // Returns the TTL with which the key was written, or zero if it never expires.
   [[nodiscard]] static Duration life_of(const Event& event) {
@@ -168,7 +168,7 @@ class StoreJudge {
 
   const uint64_t keys_max_;
   std::map<std::string, StoreValue> made_;
-  std::map<GroupId, Truth> truths_;
+  std::map<GroupId, CommittedHistory> truths_;
   std::map<GroupId, Group> groups_;
 };
 

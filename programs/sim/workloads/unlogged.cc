@@ -20,7 +20,7 @@ constexpr uint64_t kUnloggedReadsPercent = 75;
 
 }  // namespace
 
-Unlogged::Unlogged(Cluster& cluster)
+UnloggedCacheWorkload::UnloggedCacheWorkload(Cluster& cluster)
     : Workload(cluster, cluster.plan().unlogged_clients),
       clients_(cluster.plan().unlogged_clients) {
   for (uint32_t i = 0; i < clients_.size(); ++i) {
@@ -28,17 +28,17 @@ Unlogged::Unlogged(Cluster& cluster)
   }
 }
 
-void Unlogged::start() {
+void UnloggedCacheWorkload::start() {
   for (Client& client : clients_) {
     rest(client);
   }
 }
 
-std::string Unlogged::key_of(const Client& client) {
+std::string UnloggedCacheWorkload::key_of(const Client& client) {
   return "count-" + std::to_string(client.number) + "-" + std::to_string(client.epoch);
 }
 
-void Unlogged::rest(Client& client) {
+void UnloggedCacheWorkload::rest(Client& client) {
   world_.after(pause(), [this, &client, step = ++client.step] {
     if (client.step == step && !stopped_) {
       begin(client);
@@ -48,7 +48,7 @@ void Unlogged::rest(Client& client) {
 
 // Sends a request to a random node. The request runs inside the node's simulated process, so it is
 // delayed if the node is paused, and dropped if the node dies.
-void Unlogged::begin(Client& client) {
+void UnloggedCacheWorkload::begin(Client& client) {
   const NodeId id = cluster_.any_entry_node(prng_);
   if (!cluster_.running(id)) {
     return rest(client);
@@ -74,9 +74,9 @@ void Unlogged::begin(Client& client) {
   });
 }
 
-state::Done Unlogged::answered(Client& client, Answered take) {
+state::Done UnloggedCacheWorkload::answered(Client& client, Answered take) {
   return [this, &client, step = client.step, take = std::move(take)](
-             const Status& status, std::string_view answer, const state::Origin&) mutable {
+             const Status& status, std::string_view answer, const state::AnswerOrigin&) mutable {
     if (client.step == step) {
       take(status, answer);
       rest(client);
@@ -84,7 +84,7 @@ state::Done Unlogged::answered(Client& client, Answered take) {
   };
 }
 
-void Unlogged::write(Client& client, node::Node& node) {
+void UnloggedCacheWorkload::write(Client& client, node::Node& node) {
   const std::string key = key_of(client);
   const std::string value = std::to_string(++client.written);
   std::string body;
@@ -109,12 +109,12 @@ void Unlogged::write(Client& client, node::Node& node) {
                       }));
 }
 
-void Unlogged::read(Client& client, node::Node& node) {
+void UnloggedCacheWorkload::read(Client& client, node::Node& node) {
   Client& owner = clients_[prng_.below(clients_.size())];
   const std::string key = key_of(owner);
   std::string body;
   coherence::encode(HomeRequest{.region = kUnloggedRegion, .key = key}, body);
-  coherence::Read question;
+  coherence::CacheableRead question;
   question.line = coherence::line_of_key(kUnloggedRegion, key);
   question.region = kUnloggedRegion;
   question.query.group = GroupId(1 + owner.number % static_cast<uint32_t>(cluster_.plan().groups));
@@ -135,8 +135,8 @@ void Unlogged::read(Client& client, node::Node& node) {
       }));
 }
 
-void Unlogged::judge(Client& owner, uint64_t epoch, uint64_t floor, uint64_t acknowledged,
-                     uint64_t seen) {
+void UnloggedCacheWorkload::judge(Client& owner, uint64_t epoch, uint64_t floor,
+                                  uint64_t acknowledged, uint64_t seen) {
   world_.count(seen != 0 ? "unlogged_read" : "unlogged_missing");
   if (seen != 0 && seen < floor) {
     complain("stale read of a memory-only cache value: " + std::to_string(seen) +

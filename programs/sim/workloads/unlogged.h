@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Unlogged: clients of cache values that are not written to the Raft log, and exist only in the
-// memory of a leader.
+// UnloggedCacheWorkload: clients of cache values that are not written to the Raft log, and exist
+// only in the memory of a leader.
 //
 // Each client increments its own key and reads the keys of other clients, through any node. A value
 // may be lost when the leader changes, so a read may find nothing. If a read returns a number, that
@@ -23,9 +23,9 @@
 
 namespace quorate::sim {
 
-class Unlogged final : public Workload {
+class UnloggedCacheWorkload final : public Workload {
  public:
-  explicit Unlogged(Cluster& cluster);
+  explicit UnloggedCacheWorkload(Cluster& cluster);
 
   void start() override;
 

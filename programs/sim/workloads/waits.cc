@@ -9,7 +9,7 @@ namespace quorate::sim {
 
 namespace lock = service::lock;
 
-void Waits::add(const LockKey& key, const lock::LockDetails& shown) {
+void DeadlockOracle::add(const LockKey& key, const lock::LockDetails& shown) {
   ASSERT(shown.holders.size() == shown.holder_count && shown.waiters.size() == shown.waiter_count);
   const auto [at, is_new] = locks_.try_emplace(key);
   if (!is_new) {
@@ -27,36 +27,37 @@ void Waits::add(const LockKey& key, const lock::LockDetails& shown) {
   }
 }
 
-void Waits::join(const Waits& other) {
+void DeadlockOracle::join(const DeadlockOracle& other) {
   locks_.insert(other.locks_.begin(), other.locks_.end());
   waits_.insert(other.waits_.begin(), other.waits_.end());
 }
 
 // A request to upgrade a held lock is queued ahead of other waiters, but behind earlier upgrades.
-void Waits::ask(const lock::Acquire& asked, bool is_upgrade) {
-  const Who who(asked.who.owner, asked.who.domain.value());
+void DeadlockOracle::ask(const lock::Acquire& asked, bool is_upgrade) {
+  const OwnerKey who(asked.who.owner, asked.who.domain.value());
   for (const lock::Acquire::Item& item : asked.items) {
     const LockKey key(who.second, item.name);
     Lock& lock = locks_[key];
     lock.limit = item.limit;
-    const auto at = !is_upgrade ? lock.queue.end()
-                                : std::find_if(lock.queue.begin(), lock.queue.end(),
-                                               [](const Place& one) { return !one.is_upgrade; });
+    const auto at = !is_upgrade
+                        ? lock.queue.end()
+                        : std::find_if(lock.queue.begin(), lock.queue.end(),
+                                       [](const LockRequest& one) { return !one.is_upgrade; });
     lock.queue.insert(at, {who.first, item.mode, item.permits, is_upgrade});
     waits_[who].push_back(key);
   }
 }
 
-std::set<Waits::Who> Waits::all() const {
-  std::set<Who> all;
+std::set<DeadlockOracle::OwnerKey> DeadlockOracle::all() const {
+  std::set<OwnerKey> all;
   for (const auto& [who, keys] : waits_) {
     all.insert(who);
   }
   return all;
 }
 
-std::set<Waits::Who> Waits::needless() const {
-  std::set<Who> needless;
+std::set<DeadlockOracle::OwnerKey> DeadlockOracle::needless() const {
+  std::set<OwnerKey> needless;
   for (const auto& [who, keys] : waits_) {
     if (in_the_way(who).empty()) {
       needless.insert(who);
@@ -65,8 +66,8 @@ std::set<Waits::Who> Waits::needless() const {
   return needless;
 }
 
-std::set<std::string> Waits::stuck() const {
-  Waits rest = *this;
+std::set<std::string> DeadlockOracle::stuck() const {
+  DeadlockOracle rest = *this;
   for (bool moved = true; moved;) {
     moved = rest.give_back();
     for (const auto& [who, keys] : waits_) {
@@ -83,7 +84,7 @@ std::set<std::string> Waits::stuck() const {
   return stuck;
 }
 
-std::set<std::string> Waits::in_circles() const {
+std::set<std::string> DeadlockOracle::in_circles() const {
   const std::set<std::string> stuck = this->stuck();
   std::map<std::string, std::set<std::string>> before;
   for (const auto& [who, keys] : waits_) {
@@ -111,19 +112,20 @@ std::set<std::string> Waits::in_circles() const {
   return found;
 }
 
-bool Waits::exclude(const Place& one, const Place& other) {
+bool DeadlockOracle::exclude(const LockRequest& one, const LockRequest& other) {
   return one.mode != lock::Mode::kShared || other.mode != lock::Mode::kShared;
 }
 
 // Returns the owners that block `owner`: conflicting waiters ahead of it in the queue, and
 // conflicting holders. For a semaphore, `owner` can block itself, because it keeps its permits
 // while it waits.
-std::set<std::string> Waits::in_the_way(const Lock& lock, const std::string& owner) {
+std::set<std::string> DeadlockOracle::in_the_way(const Lock& lock, const std::string& owner) {
   std::set<std::string> names;
   const auto mine = std::find_if(lock.queue.begin(), lock.queue.end(),
-                                 [&owner](const Place& one) { return one.owner == owner; });
-  const bool has_it = std::any_of(lock.holders.begin(), lock.holders.end(),
-                                  [&owner](const Place& holder) { return holder.owner == owner; });
+                                 [&owner](const LockRequest& one) { return one.owner == owner; });
+  const bool has_it =
+      std::any_of(lock.holders.begin(), lock.holders.end(),
+                  [&owner](const LockRequest& holder) { return holder.owner == owner; });
   if (has_it && lock.limit == 0 && !mine->is_upgrade) {
     return names;  // a re-entrant acquire never waits
   }
@@ -133,10 +135,10 @@ std::set<std::string> Waits::in_the_way(const Lock& lock, const std::string& own
     }
   }
   uint64_t used = mine->permits;
-  for (const Place& holder : lock.holders) {
+  for (const LockRequest& holder : lock.holders) {
     used += holder.permits;
   }
-  for (const Place& holder : lock.holders) {
+  for (const LockRequest& holder : lock.holders) {
     const bool is_in_the_way =
         lock.limit != 0 ? used > lock.limit : holder.owner != owner && exclude(holder, *mine);
     if (is_in_the_way) {
@@ -146,7 +148,7 @@ std::set<std::string> Waits::in_the_way(const Lock& lock, const std::string& own
   return names;
 }
 
-std::set<std::string> Waits::in_the_way(const Who& who) const {
+std::set<std::string> DeadlockOracle::in_the_way(const OwnerKey& who) const {
   std::set<std::string> names;
   for (const LockKey& key : waits_.at(who)) {
     names.merge(in_the_way(locks_.at(key), who.first));
@@ -154,24 +156,26 @@ std::set<std::string> Waits::in_the_way(const Who& who) const {
   return names;
 }
 
-bool Waits::waits(const std::string& owner) const {
+bool DeadlockOracle::waits(const std::string& owner) const {
   const auto first = waits_.lower_bound({owner, 0});
   return first != waits_.end() && first->first.first == owner;
 }
 
-bool Waits::give_back() {
+bool DeadlockOracle::give_back() {
   size_t given = 0;
   for (auto& [key, lock] : locks_) {
-    given += std::erase_if(lock.holders, [this](const Place& one) { return !waits(one.owner); });
+    given +=
+        std::erase_if(lock.holders, [this](const LockRequest& one) { return !waits(one.owner); });
   }
   return given != 0;
 }
 
-void Waits::grant(const Who& who) {
+void DeadlockOracle::grant(const OwnerKey& who) {
   for (const LockKey& key : waits_.at(who)) {
     Lock& lock = locks_.at(key);
-    const auto mine = std::find_if(lock.queue.begin(), lock.queue.end(),
-                                   [&who](const Place& one) { return one.owner == who.first; });
+    const auto mine =
+        std::find_if(lock.queue.begin(), lock.queue.end(),
+                     [&who](const LockRequest& one) { return one.owner == who.first; });
     lock.holders.push_back(*mine);
     lock.queue.erase(mine);
   }

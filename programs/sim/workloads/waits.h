@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Waits: computes the wait-for graph and the deadlocked owners, independently of the lock service.
+// DeadlockOracle: computes the wait-for graph and the deadlocked owners, independently of the lock
+// service.
 //
 // It records the holders and the queue of each lock, and then simulates the future: every owner
 // that does not wait releases its locks, and every owner that is no longer blocked gets its lock.
@@ -20,30 +21,30 @@
 
 namespace quorate::sim {
 
-class Waits {
+class DeadlockOracle {
  public:
-  using LockKey = std::pair<uint32_t, std::string>;  // domain and name
-  using Who = std::pair<std::string, uint32_t>;      // owner, and the domain in which it waits
+  using LockKey = std::pair<uint32_t, std::string>;   // domain and name
+  using OwnerKey = std::pair<std::string, uint32_t>;  // owner, and the domain in which it waits
 
   // Adds a lock with its holders and waiters. A lock that was added before is left unchanged.
   void add(const LockKey& key, const service::lock::LockDetails& shown);
   // Adds the locks and waits of `other`, so that deadlocks across lock domains can be found.
-  void join(const Waits& other);
+  void join(const DeadlockOracle& other);
   // Adds a hypothetical wait, to find out whether it would cause a deadlock. REQUIRES: add() has
   // been called for each requested lock that is currently in use.
   void ask(const service::lock::Acquire& asked, bool is_upgrade);
 
   // all() returns every waiting owner. needless() returns the owners that wait although nothing
   // blocks them; the lock service should already have granted their requests.
-  [[nodiscard]] std::set<Who> all() const;
-  [[nodiscard]] std::set<Who> needless() const;
+  [[nodiscard]] std::set<OwnerKey> all() const;
+  [[nodiscard]] std::set<OwnerKey> needless() const;
   // The owners that can never continue.
   [[nodiscard]] std::set<std::string> stuck() const;
   // The stuck owners that are part of a cycle. The other stuck owners wait for one of these.
   [[nodiscard]] std::set<std::string> in_circles() const;
 
  private:
-  struct Place {
+  struct LockRequest {
     std::string owner;
     service::lock::Mode mode = service::lock::Mode::kExclusive;
     uint64_t permits = 0;
@@ -51,19 +52,19 @@ class Waits {
   };
   struct Lock {
     uint64_t limit = 0;  // total permits of a semaphore; 0 for a lock
-    std::vector<Place> holders;
-    std::vector<Place> queue;  // in the order in which they will be served
+    std::vector<LockRequest> holders;
+    std::vector<LockRequest> queue;  // in the order in which they will be served
   };
 
-  [[nodiscard]] static bool exclude(const Place& one, const Place& other);
+  [[nodiscard]] static bool exclude(const LockRequest& one, const LockRequest& other);
   [[nodiscard]] static std::set<std::string> in_the_way(const Lock& lock, const std::string& owner);
-  [[nodiscard]] std::set<std::string> in_the_way(const Who& who) const;
+  [[nodiscard]] std::set<std::string> in_the_way(const OwnerKey& who) const;
   [[nodiscard]] bool waits(const std::string& owner) const;
   bool give_back();
-  void grant(const Who& who);
+  void grant(const OwnerKey& who);
 
   std::map<LockKey, Lock> locks_;
-  std::map<Who, std::vector<LockKey>> waits_;
+  std::map<OwnerKey, std::vector<LockKey>> waits_;
 };
 
 }  // namespace quorate::sim

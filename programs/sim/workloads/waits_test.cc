@@ -16,8 +16,8 @@ namespace lock = service::lock;
 // Parses locks of the form "DOMAIN NAME HOLDER... | WAITER...", separated by ";". An owner may have
 // a prefix: "r:" for shared mode, "u:" for an upgrade, or "2:" if it holds or wants two of the
 // three permits.
-Waits read(const std::string& story) {
-  Waits waits;
+DeadlockOracle read(const std::string& story) {
+  DeadlockOracle waits;
   std::vector<std::string> owners;
   owners.reserve(100);  // the locks hold views into these strings
   std::istringstream lines(story);
@@ -92,12 +92,12 @@ TEST(wait_checker, finds_the_owners_that_are_blocked_forever) {
 
 TEST(wait_checker, finds_the_owners_that_wait_for_a_free_lock) {
   EXPECT_TRUE(read("1 a x | y; 1 b r:x | r:y w").needless().empty());
-  EXPECT_EQ(read("1 a | y").needless(), (std::set<Waits::Who>{{"y", 1}}));
-  EXPECT_EQ(read("1 a r:x | r:y").needless(), (std::set<Waits::Who>{{"y", 1}}));
+  EXPECT_EQ(read("1 a | y").needless(), (std::set<DeadlockOracle::OwnerKey>{{"y", 1}}));
+  EXPECT_EQ(read("1 a r:x | r:y").needless(), (std::set<DeadlockOracle::OwnerKey>{{"y", 1}}));
 }
 
 TEST(wait_checker, a_refused_request_can_be_added_to_check_that_it_would_deadlock) {
-  Waits waits = read("1 a x; 1 b y | x");
+  DeadlockOracle waits = read("1 a x; 1 b y | x");
   EXPECT_TRUE(waits.stuck().empty());
   waits.ask({.who = {lock::DomainId(1), "y"}, .items = {{.name = "a"}}}, false);
   EXPECT_EQ(text_of(waits.stuck()), "x y");

@@ -21,7 +21,7 @@ constexpr Duration kWorkerMargin = Duration::millis(20);
 
 // Starts a new worker process. `worker.done` is kept, because it stands for the results that the
 // previous process wrote to its disk.
-void Fleet::begin(Worker& worker) {
+void TaskWorkload::begin(Worker& worker) {
   worker.life = world_.begin_life();
   worker.cpu = 2 + prng_.below(3);
   worker.instance = {};
@@ -41,13 +41,13 @@ void Fleet::begin(Worker& worker) {
 
 // Injects a worker failure: the worker stalls for at least its lease, or it is killed and
 // restarted.
-void Fleet::disturb(Worker& worker) {
+void TaskWorkload::disturb(Worker& worker) {
   if (stopped_) {
     return;
   }
   if (prng_.bernoulli(1, 2)) {
     world_.count("task_worker_stalled");
-    const LifeId life = worker.life;
+    const IncarnationId life = worker.life;
     world_.pause(life);
     world_.after(kWorkerLease * prng_.between(1, 3), [this, life] { world_.resume(life); });
     later(worker, Duration::millis(prng_.between(1'000, 5'000)),
@@ -60,7 +60,7 @@ void Fleet::disturb(Worker& worker) {
   begin(worker);
 }
 
-void Fleet::doubt(const Worker& worker) {
+void TaskWorkload::doubt(const Worker& worker) {
   for (const std::set<Attempt>* const all : {&worker.running, &worker.done}) {
     for (const Attempt& attempt : *all) {
       leases_.at({worker.pool, attempt}).is_certain = false;
@@ -68,7 +68,7 @@ void Fleet::doubt(const Worker& worker) {
   }
 }
 
-void Fleet::enlist(Worker& worker) {
+void TaskWorkload::enlist(Worker& worker) {
   NodeId node;
   TaskFrontend* const via = any_frontend<TaskFrontend>(node);
   if (via == nullptr) {
@@ -80,8 +80,8 @@ void Fleet::enlist(Worker& worker) {
       task::Register{
           .worker = worker.name, .pool = worker.pool, .cpu = worker.cpu, .lease = kWorkerLease},
       {.timeout = kWorkerTimeout},
-      [this, &worker, heard, life = worker.life](const Result<task::Registered>& answer,
-                                                 const state::Origin&) {
+      [this, &worker, heard, life = worker.life](const Result<task::RegisterResult>& answer,
+                                                 const state::AnswerOrigin&) {
         if (!world_.alive(life) || !answer.ok() || std::exchange(*heard, true)) {
           return;
         }
@@ -100,7 +100,7 @@ void Fleet::enlist(Worker& worker) {
 
 // ---- leasing tasks ------------------------------------------------------------------------------
 
-void Fleet::request_tasks(Worker& worker) {
+void TaskWorkload::request_tasks(Worker& worker) {
   NodeId node;
   TaskFrontend* const via = any_frontend<TaskFrontend>(node);
   if (via == nullptr || worker.instance.none()) {
@@ -112,7 +112,8 @@ void Fleet::request_tasks(Worker& worker) {
   worker.is_pushed = is_next;  // after a Take, its response says whether push mode is on
   const auto heard = std::make_shared<bool>(false);
   const auto on_answer = [this, &worker, heard, life = worker.life, number = worker.takes](
-                             const Result<task::Taken>& taken, const state::Origin& origin) {
+                             const Result<task::LeaseResult>& taken,
+                             const state::AnswerOrigin& origin) {
     if (!world_.alive(life) || world_.paused(life) || number != worker.takes ||
         std::exchange(*heard, true)) {
       return;
@@ -138,15 +139,16 @@ void Fleet::request_tasks(Worker& worker) {
       .timeout = kWorkerTimeout, .until = world_.now() + Duration::millis(prng_.between(0, 700))};
   uint64_t wait = 0;
   if (is_next) {
-    wait = via->api().call(task::Next{worker.name, worker.pool, worker.instance, worker.last},
-                           options, on_answer);
+    wait =
+        via->api().call(task::FetchLeases{worker.name, worker.pool, worker.instance, worker.last},
+                        options, on_answer);
   } else {
-    task::Take command{.worker = worker.name,
-                       .pool = worker.pool,
-                       .instance = worker.instance,
-                       .number = worker.takes,
-                       .limit = 1 + prng_.below(3),
-                       .push = prng_.bernoulli(1, 2)};
+    task::LeaseTasks command{.worker = worker.name,
+                             .pool = worker.pool,
+                             .instance = worker.instance,
+                             .number = worker.takes,
+                             .limit = 1 + prng_.below(3),
+                             .push = prng_.bernoulli(1, 2)};
     command.held.assign(worker.running.begin(), worker.running.end());
     command.held.insert(command.held.end(), worker.done.begin(), worker.done.end());
     wait = via->api().call(command, options, on_answer);
@@ -164,7 +166,7 @@ void Fleet::request_tasks(Worker& worker) {
   });
 }
 
-void Fleet::on_taken(Worker& worker, const task::Taken& taken, Index at) {
+void TaskWorkload::on_taken(Worker& worker, const task::LeaseResult& taken, Index at) {
   for (const task::Lease& given : taken.tasks) {
     if (worker.refused.contains(given.attempt)) {
       continue;
@@ -186,14 +188,14 @@ void Fleet::on_taken(Worker& worker, const task::Taken& taken, Index at) {
 
 // Returns true if the worker's lease is certainly still valid, so that the cluster cannot have
 // given its tasks to others.
-bool Fleet::is_registered(const Worker& worker) const {
+bool TaskWorkload::is_registered(const Worker& worker) const {
   return !worker.instance.none() && worker.heard != Instant() &&
          world_.now() + kWorkerMargin < worker.heard + kWorkerLease;
 }
 
 // Called when a worker starts an attempt. Checks that no other running attempt in the pool has the
 // same lock.
-void Fleet::check_locks(const Worker& worker, const Attempt& attempt) {
+void TaskWorkload::check_locks(const Worker& worker, const Attempt& attempt) {
   const std::string& lock = task_of({worker.pool, attempt}).lock;
   if (lock.empty() || !is_registered(worker)) {
     return;
@@ -203,7 +205,7 @@ void Fleet::check_locks(const Worker& worker, const Attempt& attempt) {
       continue;
     }
     for (const Attempt& running : other.running) {
-      const Named named = {other.pool, running};
+      const AttemptKey named = {other.pool, running};
       if (leases_.at(named).instance == other.instance && task_of(named).lock == lock) {
         complain("two running tasks hold the same lock");
       }
@@ -213,7 +215,7 @@ void Fleet::check_locks(const Worker& worker, const Attempt& attempt) {
 
 // ---- heartbeats ---------------------------------------------------------------------------------
 
-void Fleet::beat(Worker& worker) {
+void TaskWorkload::beat(Worker& worker) {
   if (worker.instance.none()) {
     return;  // not registered; enlist() restarts the heartbeats
   }
@@ -229,9 +231,9 @@ void Fleet::beat(Worker& worker) {
   }
   const std::vector<Attempt> held(worker.running.begin(), worker.running.end());
   via->api().call(
-      task::Beat{worker.name, worker.pool, worker.instance, held}, {.timeout = kBeatInterval},
+      task::Heartbeat{worker.name, worker.pool, worker.instance, held}, {.timeout = kBeatInterval},
       [this, &worker, held, life = worker.life, instance = worker.instance, sent = world_.now()](
-          const Result<task::Beaten>& beaten, const state::Origin& origin) {
+          const Result<task::HeartbeatResult>& beaten, const state::AnswerOrigin& origin) {
         if (!world_.alive(life) || world_.paused(life) || worker.instance != instance) {
           return;
         }
@@ -248,7 +250,8 @@ void Fleet::beat(Worker& worker) {
       });
 }
 
-void Fleet::on_beat(Worker& worker, Instant sent, const Result<task::Beaten>& beaten, Index) {
+void TaskWorkload::on_beat(Worker& worker, Instant sent,
+                           const Result<task::HeartbeatResult>& beaten, Index) {
   if (beaten.ok()) {
     worker.heard = std::max(worker.heard, sent);
     for (const Attempt& attempt : beaten->stop) {
@@ -269,7 +272,7 @@ void Fleet::on_beat(Worker& worker, Instant sent, const Result<task::Beaten>& be
 
 // Stops the process of a cancelled attempt. It takes a random time to exit, during which it still
 // uses its lock.
-void Fleet::stop_process(Worker& worker, const Attempt& attempt) {
+void TaskWorkload::stop_process(Worker& worker, const Attempt& attempt) {
   if (!worker.stopping.insert(attempt).second) {
     return;
   }
@@ -285,19 +288,20 @@ void Fleet::stop_process(Worker& worker, const Attempt& attempt) {
 
 // Notifies the cluster that a cancelled attempt has stopped. No retry is needed: each request for
 // tasks (Take) lists the worker's attempts, and a missing attempt counts as stopped too.
-void Fleet::confirm_stop(const Worker& worker, const Attempt& attempt) {
+void TaskWorkload::confirm_stop(const Worker& worker, const Attempt& attempt) {
   NodeId node;
   if (TaskFrontend* const via = any_frontend<TaskFrontend>(node)) {
     via->api().call(task::Report{worker.pool, {{attempt, task::Verdict::kLost}}},
                     {.timeout = kWorkerTimeout},
-                    [](const Result<task::Reported>&, const state::Origin&) {});
+                    [](const Result<task::ReportResult>&, const state::AnswerOrigin&) {});
   }
 }
 
 // Checks a heartbeat response, which says that the worker still owned the task attempts in `living`
 // at log index `at`. Up to that index, no newer attempt may have received the same task or lock.
 // Together, the attempts in `living` must not exceed the worker's CPU capacity.
-void Fleet::check_living(const Worker& worker, const std::vector<Attempt>& living, Index at) {
+void TaskWorkload::check_living(const Worker& worker, const std::vector<Attempt>& living,
+                                Index at) {
   uint64_t cpu = 0;
   for (const Attempt& attempt : living) {
     const Lease& lease = leases_.at({worker.pool, attempt});
@@ -324,7 +328,7 @@ void Fleet::check_living(const Worker& worker, const std::vector<Attempt>& livin
 
 // ---- results ------------------------------------------------------------------------------------
 
-void Fleet::finish(Worker& worker, const Attempt& attempt) {
+void TaskWorkload::finish(Worker& worker, const Attempt& attempt) {
   if (worker.running.erase(attempt) == 0) {
     return;  // the attempt was stopped before it finished
   }
@@ -333,7 +337,7 @@ void Fleet::finish(Worker& worker, const Attempt& attempt) {
       prng_.bernoulli(1, 6) ? task::Verdict::kFailed : task::Verdict::kPassed;
 }
 
-void Fleet::report(Worker& worker) {
+void TaskWorkload::report(Worker& worker) {
   later(worker, Duration::millis(prng_.between(1, 300)), [this, &worker] { report(worker); });
   NodeId node;
   TaskFrontend* const via = worker.done.empty() ? nullptr : any_frontend<TaskFrontend>(node);
@@ -348,7 +352,7 @@ void Fleet::report(Worker& worker) {
   }
   via->api().call(command, {.timeout = kWorkerTimeout},
                   [this, &worker, results = command.results, life = worker.life](
-                      const Result<task::Reported>& answer, const state::Origin& origin) {
+                      const Result<task::ReportResult>& answer, const state::AnswerOrigin& origin) {
                     for (size_t at = 0; answer.ok() && at < results.size(); ++at) {
                       on_fate({worker.pool, results[at].attempt}, answer->fates[at], origin.index);
                       if (world_.alive(life)) {
@@ -358,9 +362,10 @@ void Fleet::report(Worker& worker) {
                   });
 }
 
-void Fleet::on_fate(const Named& attempt, task::Fate fate, Index at) {
-  world_.count("task_result_" + std::string(verb::kNamesOf<task::Fate>[static_cast<size_t>(fate)]));
-  if (fate != task::Fate::kCounted) {
+void TaskWorkload::on_fate(const AttemptKey& attempt, task::Disposition fate, Index at) {
+  world_.count("task_result_" +
+               std::string(verb::kNamesOf<task::Disposition>[static_cast<size_t>(fate)]));
+  if (fate != task::Disposition::kCounted) {
     return;
   }
   Task& task = task_of(attempt);

@@ -20,7 +20,7 @@ constexpr service::cache::Configure kSavedSettings = {
 
 }  // namespace
 
-WrittenBack::WrittenBack(Cluster& cluster)
+WriteBackWorkload::WriteBackWorkload(Cluster& cluster)
     : Workload(cluster, cluster.plan().write_back_clients),
       clients_(cluster.plan().write_back_clients) {
   for (uint32_t i = 0; i < clients_.size(); ++i) {
@@ -28,14 +28,14 @@ WrittenBack::WrittenBack(Cluster& cluster)
   }
 }
 
-void WrittenBack::start() {
+void WriteBackWorkload::start() {
   if (!clients_.empty()) {
     configure();
   }
 }
 
 // Creates the cache region, retrying until that succeeds. The clients start only afterwards.
-void WrittenBack::configure() {
+void WriteBackWorkload::configure() {
   if (is_configured_ || stopped_) {
     return;
   }
@@ -58,7 +58,7 @@ void WrittenBack::configure() {
     meta::Api(*cluster_.node(id)).apply(cluster, [](const auto&, const auto&) {});
     cluster_.frontend<CacheFrontend>(id)->api().call(
         kSavedSettings, {},
-        [this](const Result<service::cache::Configured>& done, const state::Origin&) {
+        [this](const Result<service::cache::ConfigureResult>& done, const state::AnswerOrigin&) {
           if (done.ok() && !std::exchange(is_configured_, true)) {
             for (Client& client : clients_) {
               rest(client);
@@ -72,7 +72,7 @@ void WrittenBack::configure() {
 // Simulates an administrator who keeps dropping and recreating the cache region's settings through
 // random nodes, without waiting for the outcome. Each change switches the region between keeping
 // new values in the leaders' memory (write-back) and writing them to the Raft log.
-void WrittenBack::move() {
+void WriteBackWorkload::move() {
   if (stopped_) {
     return;
   }
@@ -85,7 +85,7 @@ void WrittenBack::move() {
     if (!cluster_.speaks(id)) {
       return;
     }
-    const auto count = [this](const auto& done, const state::Origin&) {
+    const auto count = [this](const auto& done, const state::AnswerOrigin&) {
       world_.count(done.ok() ? "saved_later_moved" : "saved_later_not_moved");
     };
     auto& api = cluster_.frontend<CacheFrontend>(id)->api();
@@ -97,11 +97,11 @@ void WrittenBack::move() {
   });
 }
 
-std::string WrittenBack::key_of(const Client& client) {
+std::string WriteBackWorkload::key_of(const Client& client) {
   return "count-" + std::to_string(client.number) + "-" + std::to_string(client.epoch);
 }
 
-void WrittenBack::rest(Client& client) {
+void WriteBackWorkload::rest(Client& client) {
   world_.after(pause(), [this, &client, step = ++client.step] {
     if (client.step == step && !stopped_) {
       begin(client);
@@ -111,7 +111,7 @@ void WrittenBack::rest(Client& client) {
 
 // Sends a request to a random node. The request runs inside the node's simulated process, so it is
 // delayed if the node is paused, and dropped if the node dies.
-void WrittenBack::begin(Client& client) {
+void WriteBackWorkload::begin(Client& client) {
   const NodeId id = cluster_.any_entry_node(prng_);
   if (!cluster_.running(id)) {
     return rest(client);
@@ -137,34 +137,34 @@ void WrittenBack::begin(Client& client) {
   });
 }
 
-void WrittenBack::write(Client& client, CacheFrontend& frontend) {
+void WriteBackWorkload::write(Client& client, CacheFrontend& frontend) {
   const std::string key = key_of(client);
   const std::string value = std::to_string(++client.written);
-  frontend.api().call(service::cache::Put{.region = kSavedRegion, .key = key, .value = value},
-                      {.timeout = cluster_.plan().attempt},
-                      [this, &client, step = client.step](
-                          const Result<service::cache::Written>& written, const state::Origin&) {
-                        if (client.step != step) {
-                          return;
-                        }
-                        if (written.ok()) {
-                          world_.count("saved_later_written");
-                          client.floors[coherence::term_of_number(written->version)] =
-                              client.written;
-                        } else if (row_of(written.status().code()).retry != Retry::kSafe) {
-                          client = Client{client.number, client.step, client.epoch + 1};
-                        }
-                        rest(client);
-                      });
+  frontend.api().call(
+      service::cache::Put{.region = kSavedRegion, .key = key, .value = value},
+      {.timeout = cluster_.plan().attempt},
+      [this, &client, step = client.step](const Result<service::cache::PutResult>& written,
+                                          const state::AnswerOrigin&) {
+        if (client.step != step) {
+          return;
+        }
+        if (written.ok()) {
+          world_.count("saved_later_written");
+          client.floors[coherence::term_of_number(written->version)] = client.written;
+        } else if (row_of(written.status().code()).retry != RetrySafety::kSafe) {
+          client = Client{client.number, client.step, client.epoch + 1};
+        }
+        rest(client);
+      });
 }
 
-void WrittenBack::read(Client& client, CacheFrontend& frontend) {
+void WriteBackWorkload::read(Client& client, CacheFrontend& frontend) {
   Client& owner = clients_[prng_.below(clients_.size())];
   const std::string key = key_of(owner);
   frontend.api().call(
       service::cache::Get{.region = kSavedRegion, .key = key}, {.timeout = cluster_.plan().attempt},
       [this, &client, step = client.step, &owner, epoch = owner.epoch, floors = owner.floors](
-          const Result<service::cache::Entry>& entry, const state::Origin&) {
+          const Result<service::cache::Entry>& entry, const state::AnswerOrigin&) {
         if (client.step != step) {
           return;
         }
@@ -188,7 +188,7 @@ void WrittenBack::read(Client& client, CacheFrontend& frontend) {
 // that was only in a leader's memory may be lost with that leader, so reads in another term may
 // return less. A value that reached the Raft log is recorded under term zero, and no read in any
 // term may return less.
-void WrittenBack::judge(const Client& owner, const Floors& floors, Term term, uint64_t seen) {
+void WriteBackWorkload::judge(const Client& owner, const Floors& floors, Term term, uint64_t seen) {
   for (const auto& [floor_term, floor] : floors) {
     if ((floor_term == term || floor_term.none()) && seen < floor) {
       complain("stale read of a write-back cache value: " + std::to_string(seen) +

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// WrittenBack: clients of a write-back cache region, which acknowledges writes before they are
-// saved. They use the same API as the server's protocols.
+// WriteBackWorkload: clients of a write-back cache region, which acknowledges writes before they
+// are saved. They use the same API as the server's protocols.
 //
 // Each client increments its own key and reads the keys of other clients, at any node. The region
 // has room for only a few values, so most reads load a value from the backing keyspace.
@@ -26,9 +26,9 @@ namespace quorate::sim {
 
 using CacheFrontend = VerbFrontend<service::cache::Verbs>;
 
-class WrittenBack final : public Workload {
+class WriteBackWorkload final : public Workload {
  public:
-  explicit WrittenBack(Cluster& cluster);
+  explicit WriteBackWorkload(Cluster& cluster);
 
   void start() override;
 

@@ -17,7 +17,7 @@ constexpr Duration kPollInterval = Duration::millis(5);
 
 }  // namespace
 
-Cluster::Cluster(World& world, const Plan& plan, SimulatedServices services)
+Cluster::Cluster(World& world, const SimulationPlan& plan, SimulatedServices services)
     : world_(world), plan_(plan), services_(services), network_(world), prng_(world.fork_prng()) {
   network_.set_model(plan.link);
   network_.set_round_trip([&plan](NodeId from, NodeId to) { return plan.round_trip(from, to); });
@@ -31,7 +31,7 @@ Cluster::Cluster(World& world, const Plan& plan, SimulatedServices services)
 }
 
 void Cluster::add_services(state::Registry& registry, bool is_newer, state::SpillDisk& disk) const {
-  registry.add(kRegisters, [is_newer]() -> std::unique_ptr<state::Hosted> {
+  registry.add(kRegisters, [is_newer]() -> std::unique_ptr<state::AnyMachine> {
     if (is_newer) {
       return state::host<RegisterMachine>();
     }
@@ -66,12 +66,12 @@ NodeId Cluster::admit() {
 }
 
 void Cluster::retire(NodeId id) {
-  end(id, End::kKill);
+  end(id, CrashKind::kKill);
   machine(id).retired = true;
   std::erase(ids_, id);
 }
 
-// Shuts the parts down in the same order as the real server (server::Assembly).
+// Shuts the parts down in the same order as the real server (server::NodeRuntime).
 Cluster::Process::~Process() {
   for (const std::unique_ptr<Frontend>& frontend : frontends) {
     frontend->close_connections();
@@ -228,7 +228,7 @@ void Cluster::enter(NodeId id, Process& process) {
   }
 }
 
-void Cluster::poll(LifeId life, Frontend& frontend) {
+void Cluster::poll(IncarnationId life, Frontend& frontend) {
   frontend.poll(world_.now());
   world_.after(life, kPollInterval, [this, life, &frontend] { poll(life, frontend); });
 }
@@ -254,7 +254,7 @@ void Cluster::open_failed(NodeId id, const Status& status) {
   world_.after(Duration::millis(prng_.between(50, 500)), [this, id] { start(id); });
 }
 
-void Cluster::end(NodeId id, End how) {
+void Cluster::end(NodeId id, CrashKind how) {
   Machine& m = machine(id);
   if (m.process == nullptr) {
     return;
@@ -272,14 +272,14 @@ void Cluster::end(NodeId id, End how) {
   // A killed process sends nothing more, not even from its destructors.
   m.process->net->silence();
   m.process.reset();
-  if (how == End::kPowerCut || m.image.frozen()) {
+  if (how == CrashKind::kPowerCut || m.image.frozen()) {
     m.is_off = true;
     m.image.crash();
   } else {
     m.image.process_exit();
   }
   if (world_.tracing()) {
-    world_.trace(id, how == End::kPowerCut ? "power cut" : "killed");
+    world_.trace(id, how == CrashKind::kPowerCut ? "power cut" : "killed");
   }
 }
 
@@ -334,7 +334,7 @@ uint64_t Cluster::birth(NodeId id, GroupId group) const {
 
 std::string Cluster::unsettled() {
   const NodeId leader = leader_of(meta::kMetaGroup);
-  const meta::Map* const map = leader.none() ? nullptr : placement(leader)->map();
+  const meta::ClusterMap* const map = leader.none() ? nullptr : placement(leader)->map();
   if (map == nullptr) {
     return "the meta group has no leader or no cluster map";
   }
@@ -370,7 +370,7 @@ std::string Cluster::unsettled() {
 
 // Returns true if one zone holds at least half of the voters, so that losing it would stop the
 // group. With fewer than three zones this cannot be avoided, and is not reported.
-bool Cluster::is_exposed(const std::vector<NodeId>& voters, const meta::Map& map) const {
+bool Cluster::is_exposed(const std::vector<NodeId>& voters, const meta::ClusterMap& map) const {
   std::set<uint64_t> zones;
   for (const meta::Node& node : map.nodes) {
     if (node.state == meta::NodeState::kActive) {
@@ -383,11 +383,11 @@ bool Cluster::is_exposed(const std::vector<NodeId>& voters, const meta::Map& map
          });
 }
 
-std::string Cluster::unsettled(NodeId id, const meta::Map& map) {
+std::string Cluster::unsettled(NodeId id, const meta::ClusterMap& map) {
   if (!running(id)) {
     return refused(id) ? "" : "is not running";
   }
-  const meta::Map* const seen = placement(id)->map();
+  const meta::ClusterMap* const seen = placement(id)->map();
   if (seen == nullptr || !(*seen == map)) {
     return "does not have the current cluster map";
   }
@@ -471,7 +471,7 @@ void Cluster::resume(NodeId id) {
   }
 }
 
-void Cluster::restart_after(NodeId id, End how, Duration delay) {
+void Cluster::restart_after(NodeId id, CrashKind how, Duration delay) {
   end(id, how);
   world_.after(delay, [this, id] { start(id); });
 }
@@ -481,7 +481,7 @@ void Cluster::run_release(NodeId id, bool is_newer) {
   m.wants_newer = is_newer || upgraded_;
   if (running(id) && m.is_newer != m.wants_newer) {
     world_.count(m.wants_newer ? "upgraded" : "downgraded");
-    restart_after(id, End::kKill, Duration::millis(prng_.between(10, 2000)));
+    restart_after(id, CrashKind::kKill, Duration::millis(prng_.between(10, 2000)));
   }
 }
 
@@ -514,10 +514,10 @@ NodeId Cluster::any_entry_node(Prng& prng) const {
   return ids_[prng.below(plan_.placement != 0 ? ids_.size() : plan_.nodes)];
 }
 
-LifeId Cluster::life(NodeId id) const {
+IncarnationId Cluster::life(NodeId id) const {
   const Machine& m = machine(id);
   if (m.process == nullptr) {
-    return LifeId();
+    return IncarnationId();
   }
   return m.process->life;
 }
@@ -544,14 +544,14 @@ NodeId Cluster::leader_of(GroupId group) {
   return leader;
 }
 
-NodeId Cluster::node_of(LifeId life) const {
+NodeId Cluster::node_of(IncarnationId life) const {
   if (life.value() >= lives_.size()) {
     return NodeId();
   }
   return lives_[life.value()];
 }
 
-void Cluster::after_event(LifeId life) {
+void Cluster::after_event(IncarnationId life) {
   const NodeId id = node_of(life);
   if (id.none()) {
     return;
@@ -563,7 +563,7 @@ void Cluster::after_event(LifeId life) {
   if (m.image.frozen()) {
     // A simulated power cut has frozen the disk during this event. Destroy the process now, which
     // was not possible while its code was running.
-    restart_after(id, End::kPowerCut, Duration::millis(prng_.between(10, 2000)));
+    restart_after(id, CrashKind::kPowerCut, Duration::millis(prng_.between(10, 2000)));
   } else if (m.process->node->failure().reason() == Reason::kOutOfDescriptors) {
     complaint_ = "node " + std::to_string(id.value()) + " failed for lack of file descriptors";
     world_.stop();
@@ -572,7 +572,7 @@ void Cluster::after_event(LifeId life) {
     if (world_.tracing()) {
       world_.trace(id, "failed: " + m.process->node->failure().to_string());
     }
-    restart_after(id, End::kKill, Duration::millis(prng_.between(10, 2000)));
+    restart_after(id, CrashKind::kKill, Duration::millis(prng_.between(10, 2000)));
   }
 }
 

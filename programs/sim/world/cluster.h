@@ -37,11 +37,11 @@ namespace quorate::sim {
 // the service's Api and any helpers that need polling. A Frontend is destroyed before its node.
 class Frontend {
  public:
-  struct Parts {
-    const Plan& plan;
+  struct Dependencies {
+    const SimulationPlan& plan;
     node::Node& node;
     env::Timer& timer;
-    LifeId life;
+    IncarnationId life;
   };
 
   virtual ~Frontend() = default;
@@ -63,33 +63,34 @@ class Frontend {
 // Describes a service that simulated nodes can run. All services are listed in
 // workloads/services.cc.
 struct SimulatedService {
-  bool (*is_used)(const Plan& plan);
+  bool (*is_used)(const SimulationPlan& plan);
   // Registers the service's state machine. Null if another SimulatedService already registers it.
-  void (*add)(const Plan& plan, state::SpillDisk& disk, state::Registry& registry) = nullptr;
+  void (*add)(const SimulationPlan& plan, state::SpillDisk& disk,
+              state::Registry& registry) = nullptr;
   // Creates the frontend for one process. Null if the service needs none.
-  std::unique_ptr<Frontend> (*open)(const Frontend::Parts& parts) = nullptr;
+  std::unique_ptr<Frontend> (*open)(const Frontend::Dependencies& parts) = nullptr;
   // Registers the rule that says which responses of the service may be cached. Null if none may be.
-  void (*cached)(coherence::Rules& rules) = nullptr;
+  void (*cached)(coherence::CachingRules& rules) = nullptr;
 };
 using SimulatedServices = std::span<const SimulatedService>;
 
 class Cluster {
  public:
   // How a process ends.
-  enum class End : uint8_t {
+  enum class CrashKind : uint8_t {
     kKill,      // only the process dies; its writes stay in the page cache
     kPowerCut,  // the machine loses power; unsynced writes may be lost or torn
   };
 
   // Each node runs only those `services` that the plan uses.
-  Cluster(World& world, const Plan& plan, SimulatedServices services = {});
+  Cluster(World& world, const SimulationPlan& plan, SimulatedServices services = {});
   ~Cluster();
 
   // ---- processes ------------------------------------------------------------------------------
   // Starts the machine's process unless it is running. Returns false if the node could not start,
   // for example because its disk is damaged.
   bool start(NodeId id);
-  void end(NodeId id, End how);
+  void end(NodeId id, CrashKind how);
   // Ends all processes. A node fails its pending requests when it ends, so this must be called
   // while the workloads that made those requests still exist.
   void end_all();
@@ -97,7 +98,7 @@ class Cluster {
   void resume(NodeId id);
   // Ends the process, and starts it again after `delay` unless something else has started it by
   // then.
-  void restart_after(NodeId id, End how, Duration delay);
+  void restart_after(NodeId id, CrashKind how, Duration delay);
   // For simulations of rolling upgrades: restarts the node with the newer or the older release,
   // unless it already runs that one.
   void run_release(NodeId id, bool is_newer);
@@ -117,7 +118,7 @@ class Cluster {
   // ---- views ----------------------------------------------------------------------------------
   // Returns the node of the machine, or null while its process is not running.
   [[nodiscard]] node::Node* node(NodeId id);
-  [[nodiscard]] LifeId life(NodeId id) const;
+  [[nodiscard]] IncarnationId life(NodeId id) const;
   [[nodiscard]] bool running(NodeId id) const;
   [[nodiscard]] bool is_paused(NodeId id) const;
   // Returns true if the process is running and has not crashed in the middle of the current event.
@@ -130,7 +131,7 @@ class Cluster {
   // assume that it supports the newer commands.
   [[nodiscard]] bool has_run_newer(NodeId id) const { return machine(id).has_run_newer; }
   // Returns the node's Placement, which moves replicas between nodes. It is null while the process
-  // is not running, and if the scenario (Plan) does not enable placement.
+  // is not running, and if the scenario (SimulationPlan) does not enable placement.
   [[nodiscard]] node::Placement* placement(NodeId id);
   // Returns the node's frontend of type D. It is null while the process is not running, and in
   // plans that do not use the service.
@@ -162,7 +163,7 @@ class Cluster {
   [[nodiscard]] Network& network() { return network_; }
   [[nodiscard]] DiskImage& disk(NodeId id) { return machine(id).image; }
   [[nodiscard]] ClockModel& clock(NodeId id) { return machine(id).clock; }
-  [[nodiscard]] const Plan& plan() const { return plan_; }
+  [[nodiscard]] const SimulationPlan& plan() const { return plan_; }
   [[nodiscard]] bool has_services() const { return !services_.empty(); }
   [[nodiscard]] World& world() { return world_; }
   // Returns a token for the leak check. An object of a simulated process may hold a copy, and the
@@ -180,9 +181,9 @@ class Cluster {
 
   // Must be called after each event. If the process crashed or failed during it, ends the process
   // and schedules a restart.
-  void after_event(LifeId life);
-  // Returns the node whose process has this LifeId, or zero if there is none.
-  [[nodiscard]] NodeId node_of(LifeId life) const;
+  void after_event(IncarnationId life);
+  // Returns the node whose process has this IncarnationId, or zero if there is none.
+  [[nodiscard]] NodeId node_of(IncarnationId life) const;
   // Adds the counters of all running processes to the simulation's totals. The counters of the
   // other processes were added when they ended.
   void collect_all_counters();
@@ -191,7 +192,7 @@ class Cluster {
 
  private:
   struct Process {
-    LifeId life;
+    IncarnationId life;
     std::unique_ptr<Clock> clock;
     std::unique_ptr<Timer> timer;
     std::unique_ptr<Net> net;
@@ -226,10 +227,11 @@ class Cluster {
   void add_services(state::Registry& registry, bool is_newer, state::SpillDisk& disk) const;
   void add_machine();
   void enter(NodeId id, Process& process);
-  void poll(LifeId life, Frontend& frontend);
+  void poll(IncarnationId life, Frontend& frontend);
   void count_births(Machine& machine);
-  [[nodiscard]] std::string unsettled(NodeId id, const meta::Map& map);
-  [[nodiscard]] bool is_exposed(const std::vector<NodeId>& voters, const meta::Map& map) const;
+  [[nodiscard]] std::string unsettled(NodeId id, const meta::ClusterMap& map);
+  [[nodiscard]] bool is_exposed(const std::vector<NodeId>& voters,
+                                const meta::ClusterMap& map) const;
   // Stands in for node::Placement in plans without it: creates a replica on each node that is a
   // member of a group. It reads the membership from every replica, because the leader that proposed
   // a membership change may have died since.
@@ -239,13 +241,13 @@ class Cluster {
   void open_failed(NodeId id, const Status& status);
 
   World& world_;
-  const Plan& plan_;
+  const SimulationPlan& plan_;
   const SimulatedServices services_;
   Network network_;
   bool upgraded_ = false;
   Prng prng_;
   std::vector<std::unique_ptr<Machine>> machines_;  // by number, from 1 on
-  std::vector<NodeId> lives_;                       // the node of each process, indexed by LifeId
+  std::vector<NodeId> lives_;  // the node of each process, indexed by IncarnationId
   std::vector<NodeId> ids_;
   std::string complaint_;
   const std::shared_ptr<const void> leak_token_ = std::make_shared<bool>();

@@ -39,7 +39,7 @@ std::string clean(const std::string& path) {
 
 class File : public env::File {
  public:
-  File(DiskImage& image, std::shared_ptr<DiskImage::Inode> inode, LifeId life, bool writable)
+  File(DiskImage& image, std::shared_ptr<DiskImage::Inode> inode, IncarnationId life, bool writable)
       : image_(image), inode_(std::move(inode)), life_(life), writable_(writable) {}
 
   [[nodiscard]] Result<uint64_t> size() override { return uint64_t{inode_->now.size()}; }
@@ -61,7 +61,7 @@ class File : public env::File {
     return n;
   }
 
-  void write(uint64_t offset, std::vector<std::string_view> pieces, env::Sync sync,
+  void write(uint64_t offset, std::vector<std::string_view> pieces, env::SyncMode sync,
              WriteDone done) override;
 
   [[nodiscard]] Status write_now(uint64_t offset, std::string_view bytes) override {
@@ -90,9 +90,9 @@ class File : public env::File {
   }
 
  private:
-  struct Submitted {
+  struct PendingWrite {
     uint64_t number;
-    env::Sync sync;
+    env::SyncMode sync;
     WriteDone done;
   };
 
@@ -108,21 +108,21 @@ class File : public env::File {
     return {};
   }
   void complete_first();
-  [[nodiscard]] Status complete(const Submitted& submitted);
+  [[nodiscard]] Status complete(const PendingWrite& submitted);
 
   DiskImage& image_;
   std::shared_ptr<DiskImage::Inode> inode_;
-  LifeId life_;
+  IncarnationId life_;
   bool writable_;
-  std::deque<Submitted> submitted_;
+  std::deque<PendingWrite> submitted_;
   Instant busy_until_;
   ObjectLifetime lifetime_;
 };
 
-void File::write(uint64_t offset, std::vector<std::string_view> pieces, env::Sync sync,
+void File::write(uint64_t offset, std::vector<std::string_view> pieces, env::SyncMode sync,
                  WriteDone done) {
   ASSERT(writable_);
-  DiskImage::Change change;
+  DiskImage::UnsyncedChange change;
   change.offset = offset;
   size_t size = 0;
   for (const std::string_view piece : pieces) {
@@ -137,7 +137,7 @@ void File::write(uint64_t offset, std::vector<std::string_view> pieces, env::Syn
   int64_t nanos =
       prng.between(model.write_min.nanos(), model.write_max.nanos()) +
       static_cast<int64_t>(change.bytes.size() * 1'000'000'000 / model.bytes_per_second);
-  if (sync == env::Sync::kData) {
+  if (sync == env::SyncMode::kData) {
     nanos += prng.between(model.sync_min.nanos(), model.sync_max.nanos());
   }
   image_.world_.fold(hash64(change.bytes));
@@ -151,24 +151,25 @@ void File::write(uint64_t offset, std::vector<std::string_view> pieces, env::Syn
 }
 
 void File::complete_first() {
-  Submitted submitted = std::move(submitted_.front());
+  PendingWrite submitted = std::move(submitted_.front());
   submitted_.pop_front();
   const Status status = complete(submitted);
   // This must be the last step, because the callback may destroy this file.
   submitted.done(status);
 }
 
-Status File::complete(const Submitted& submitted) {
+Status File::complete(const PendingWrite& submitted) {
   if (!image_.admit()) {
     return gone();
   }
   // Find the write by its number. It is not necessarily first in the list: if the file was once
   // closed with writes in progress, those writes remain in the list until the next crash.
-  const auto mine = std::find_if(
-      inode_->under_way.begin(), inode_->under_way.end(),
-      [&submitted](const DiskImage::Change& one) { return one.number == submitted.number; });
+  const auto mine = std::find_if(inode_->under_way.begin(), inode_->under_way.end(),
+                                 [&submitted](const DiskImage::UnsyncedChange& one) {
+                                   return one.number == submitted.number;
+                                 });
   ASSERT(mine != inode_->under_way.end());
-  DiskImage::Change change = std::move(*mine);
+  DiskImage::UnsyncedChange change = std::move(*mine);
   inode_->under_way.erase(mine);
   const Status status = image_.check(false);
   if (!status.ok()) {
@@ -178,7 +179,7 @@ Status File::complete(const Submitted& submitted) {
     return status;
   }
   RETURN_IF_ERROR(image_.change(*inode_, std::move(change)));
-  if (submitted.sync != env::Sync::kData) {
+  if (submitted.sync != env::SyncMode::kData) {
     return Status();
   }
   return finish_sync();
@@ -233,7 +234,7 @@ Status DiskImage::grow(Inode& inode, uint64_t size) {
   return {};
 }
 
-Status DiskImage::change(Inode& inode, Change change) {
+Status DiskImage::change(Inode& inode, UnsyncedChange change) {
   if (change.truncate) {
     RETURN_IF_ERROR(grow(inode, change.offset));
     bytes_ -= inode.now.size() - std::min<uint64_t>(inode.now.size(), change.offset);
@@ -245,7 +246,7 @@ Status DiskImage::change(Inode& inode, Change change) {
   return {};
 }
 
-void DiskImage::put(std::string& content, const Change& change) {
+void DiskImage::put(std::string& content, const UnsyncedChange& change) {
   if (change.truncate) {
     content.resize(change.offset, '\0');
     return;
@@ -260,7 +261,7 @@ void DiskImage::put(std::string& content, const Change& change) {
 
 void DiskImage::cover(Inode& inode) {
   constexpr size_t kNewest = 16;
-  for (const Change& change : inode.unsynced) {
+  for (const UnsyncedChange& change : inode.unsynced) {
     put(inode.durable, change);
     inode.newest.push_back({change.offset, change.offset + change.bytes.size()});
   }
@@ -287,7 +288,7 @@ void DiskImage::process_exit() {
     if (inode == nullptr) {
       continue;
     }
-    for (Change& one : inode->under_way) {
+    for (UnsyncedChange& one : inode->under_way) {
       if (prng_.bernoulli(1, 2)) {
         (void)change(*inode, std::move(one));
       }
@@ -320,7 +321,7 @@ void DiskImage::resolve_unsynced() {
 }
 
 void DiskImage::resolve_unsynced(Inode& inode) {
-  std::vector<Change> changes = std::move(inode.limbo);
+  std::vector<UnsyncedChange> changes = std::move(inode.limbo);
   std::move(inode.unsynced.begin(), inode.unsynced.end(), std::back_inserter(changes));
   std::move(inode.under_way.begin(), inode.under_way.end(), std::back_inserter(changes));
   inode.limbo.clear();
@@ -332,13 +333,13 @@ void DiskImage::resolve_unsynced(Inode& inode) {
     }
     world_.count("writes_reordered");
   }
-  for (const Change& change : changes) {
+  for (const UnsyncedChange& change : changes) {
     settle_change(inode, change);
   }
   inode.now = inode.durable;
 }
 
-void DiskImage::settle_change(Inode& inode, const Change& change) {
+void DiskImage::settle_change(Inode& inode, const UnsyncedChange& change) {
   const uint64_t draw = prng_.below(1000);
   if (draw < model_.crash_keeps_per_mille) {
     put(inode.durable, change);
@@ -446,7 +447,7 @@ std::string DiskImage::damage(const std::string& part, size_t bytes) {
 // Returns true if the simulator may corrupt the bytes in `span`. They must already be durable. A
 // span of more than one byte must also not overlap the most recently synced writes, because WAL
 // recovery would mistake such damage for a torn write.
-bool DiskImage::may_damage(const Inode& inode, Span span) const {
+bool DiskImage::may_damage(const Inode& inode, ByteRange span) const {
   if (span.end > std::min(inode.now.size(), inode.durable.size()) ||
       !std::equal(inode.now.begin() + static_cast<std::ptrdiff_t>(span.first),
                   inode.now.begin() + static_cast<std::ptrdiff_t>(span.end),
@@ -454,7 +455,7 @@ bool DiskImage::may_damage(const Inode& inode, Span span) const {
     return false;
   }
   return span.end - span.first == 1 ||
-         std::none_of(inode.newest.begin(), inode.newest.end(), [&](const Span& newest) {
+         std::none_of(inode.newest.begin(), inode.newest.end(), [&](const ByteRange& newest) {
            return newest.first < span.end && span.first < newest.end;
          });
 }

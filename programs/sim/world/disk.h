@@ -113,23 +113,23 @@ class DiskImage {
   friend class Disk;
   friend class File;
 
-  struct Change {
+  struct UnsyncedChange {
     uint64_t offset = 0;
     std::string bytes;
     bool truncate = false;  // the change truncates the file to `offset`
     uint64_t number = 0;    // identifies an asynchronous write in progress
   };
-  struct Span {
+  struct ByteRange {
     uint64_t first = 0;
     uint64_t end = 0;
   };
   struct Inode {
     std::string now;
     std::string durable;
-    std::vector<Change> unsynced;   // completed, but not covered by a sync
-    std::vector<Change> limbo;      // their sync failed; no later sync makes them durable
-    std::vector<Change> under_way;  // submitted, but not completed
-    std::deque<Span> newest;        // the byte ranges of the most recently synced writes
+    std::vector<UnsyncedChange> unsynced;   // completed, but not covered by a sync
+    std::vector<UnsyncedChange> limbo;      // their sync failed; no later sync makes them durable
+    std::vector<UnsyncedChange> under_way;  // submitted, but not completed
+    std::deque<ByteRange> newest;           // the byte ranges of the most recently synced writes
   };
   using InodeRef = std::shared_ptr<Inode>;
   enum class NameKind : uint8_t { kCreate, kRename, kRemove, kDirectory };
@@ -150,13 +150,13 @@ class DiskImage {
   void resolve_unsynced();
   void resolve_unsynced(Inode& inode);
   void settle_names();
-  void settle_change(Inode& inode, const Change& change);
+  void settle_change(Inode& inode, const UnsyncedChange& change);
   Status grow(Inode& inode, uint64_t size);
-  Status change(Inode& inode, Change change);
+  Status change(Inode& inode, UnsyncedChange change);
   void cover(Inode& inode);
   std::string damage(const std::string& part, size_t bytes);
-  [[nodiscard]] bool may_damage(const Inode& inode, Span span) const;
-  static void put(std::string& content, const Change& change);
+  [[nodiscard]] bool may_damage(const Inode& inode, ByteRange span) const;
+  static void put(std::string& content, const UnsyncedChange& change);
   static void apply(Tree& tree, const NameChange& change);
   void rename_change(NameChange change);
 
@@ -175,7 +175,7 @@ class DiskImage {
 
 class Disk : public env::Disk {
  public:
-  Disk(DiskImage& image, LifeId life) : image_(image), life_(life) {}
+  Disk(DiskImage& image, IncarnationId life) : image_(image), life_(life) {}
 
   [[nodiscard]] Status make_directory(const std::string& path) override;
   [[nodiscard]] Result<std::vector<std::string>> list(const std::string& path) override;
@@ -189,7 +189,7 @@ class Disk : public env::Disk {
 
  private:
   DiskImage& image_;
-  LifeId life_;
+  IncarnationId life_;
   ObjectLifetime lifetime_;
 };
 

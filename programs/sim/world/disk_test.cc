@@ -29,7 +29,7 @@ class disk : public ::testing::Test {
 
   World world{11};
   DiskImage image{world};
-  LifeId life = world.begin_life();
+  IncarnationId life = world.begin_life();
   Disk files{image, life};
 };
 
@@ -120,8 +120,8 @@ TEST_F(disk, asynchronous_writes_complete_in_order_and_a_sync_covers_those_befor
   auto file = make("a");
   ASSERT_TRUE(files.sync_directory("").ok());
   std::string order;
-  file->write(0, {"ab", "cd"}, env::Sync::kNone, [&](const Status&) { order += '1'; });
-  file->write(4, {"ef"}, env::Sync::kData, [&](const Status&) { order += '2'; });
+  file->write(0, {"ab", "cd"}, env::SyncMode::kNone, [&](const Status&) { order += '1'; });
+  file->write(4, {"ef"}, env::SyncMode::kData, [&](const Status&) { order += '2'; });
   EXPECT_EQ(order, "");
   run();
   EXPECT_EQ(order, "12");
@@ -131,7 +131,7 @@ TEST_F(disk, asynchronous_writes_complete_in_order_and_a_sync_covers_those_befor
 
 TEST_F(disk, the_callbacks_of_a_destroyed_file_never_run) {
   auto file = make("a");
-  file->write(0, {"ab"}, env::Sync::kData, [](const Status&) { FAIL(); });
+  file->write(0, {"ab"}, env::SyncMode::kData, [](const Status&) { FAIL(); });
   file.reset();
   run();
 }

@@ -17,14 +17,14 @@ namespace {
 constexpr size_t kSlots = 256;
 using Slots = std::bitset<kSlots>;
 
-struct Configuration {
+struct Linearization {
   int64_t state = kAbsent;
   Slots done;
-  bool operator==(const Configuration&) const = default;
+  bool operator==(const Linearization&) const = default;
 };
 
-struct ConfigurationHash {
-  size_t operator()(const Configuration& c) const {
+struct LinearizationHash {
+  size_t operator()(const Linearization& c) const {
     return mix64(static_cast<uint64_t>(c.state) ^ std::hash<Slots>{}(c.done));
   }
 };
@@ -33,10 +33,10 @@ struct ConfigurationHash {
 // configurations are comparable if they have the same value and have applied the same operations
 // with known outcomes. If A has applied only a subset of B's operations with unknown outcomes, then
 // B is redundant, because A keeps more options open (rule 2 in linearizable.h).
-class Pasts {
+class LinearizationSet {
  public:
   // Adds a possible linearization. Returns false if the set already has it, or makes it redundant.
-  bool insert(const Configuration& c, const Slots& unknown) {
+  bool insert(const Linearization& c, const Slots& unknown) {
     std::vector<Slots>& used = groups_[{c.state, c.done & ~unknown}];
     const Slots mine = c.done & unknown;
     for (const Slots& other : used) {
@@ -49,8 +49,8 @@ class Pasts {
     used.push_back(mine);
     return true;
   }
-  [[nodiscard]] std::vector<Configuration> all() const {
-    std::vector<Configuration> out;
+  [[nodiscard]] std::vector<Linearization> all() const {
+    std::vector<Linearization> out;
     out.reserve(size_);
     for (const auto& [group, used] : groups_) {
       for (const Slots& mine : used) {
@@ -62,7 +62,7 @@ class Pasts {
   [[nodiscard]] size_t size() const { return size_; }
 
  private:
-  std::unordered_map<Configuration, std::vector<Slots>, ConfigurationHash> groups_;
+  std::unordered_map<Linearization, std::vector<Slots>, LinearizationHash> groups_;
   size_t size_ = 0;
 };
 
@@ -93,9 +93,9 @@ std::optional<int64_t> effect(const Operation& op, int64_t state) {
   return std::nullopt;
 }
 
-class Search {
+class LinearizationSearch {
  public:
-  Search(const std::vector<Operation>& history, const CheckLimits& limits)
+  LinearizationSearch(const std::vector<Operation>& history, const CheckLimits& limits)
       : history_(history), limits_(limits) {}
 
   Verdict run();
@@ -119,14 +119,14 @@ class Search {
 
   [[nodiscard]] bool start(uint32_t op);
   [[nodiscard]] bool finish(uint32_t op);
-  [[nodiscard]] bool extend(const Configuration& from, size_t slot, Pasts& out);
+  [[nodiscard]] bool extend(const Linearization& from, size_t slot, LinearizationSet& out);
   [[nodiscard]] bool has_twin_before(size_t slot, const Slots& open) const;
-  bool absorb(Configuration& c) const;
+  bool absorb(Linearization& c) const;
   [[nodiscard]] std::string story(uint32_t op) const;
 
   const std::vector<Operation>& history_;
   const CheckLimits& limits_;
-  std::vector<Configuration> configurations_ = {Configuration{}};
+  std::vector<Linearization> configurations_ = {Linearization{}};
   std::vector<uint32_t> op_of_slot_ = std::vector<uint32_t>(kSlots);
   std::vector<size_t> slot_of_op_;
   Slots under_way_;
@@ -134,7 +134,7 @@ class Search {
   size_t configurations_max_ = 1;
 };
 
-Verdict Search::run() {
+Verdict LinearizationSearch::run() {
   std::vector<TimePoint> points;
   slot_of_op_.resize(history_.size());
   for (uint32_t i = 0; i < history_.size(); ++i) {
@@ -166,7 +166,7 @@ Verdict Search::run() {
   return verdict;
 }
 
-bool Search::start(uint32_t op) {
+bool LinearizationSearch::start(uint32_t op) {
   size_t slot = 0;
   while (slot < kSlots && under_way_[slot]) {
     ++slot;
@@ -179,17 +179,17 @@ bool Search::start(uint32_t op) {
   op_of_slot_[slot] = op;
   slot_of_op_[op] = slot;
   if (!history_[op].unknown) {
-    for (Configuration& c : configurations_) {
+    for (Linearization& c : configurations_) {
       absorb(c);
     }
   }
   return true;
 }
 
-bool Search::finish(uint32_t op) {
+bool LinearizationSearch::finish(uint32_t op) {
   const size_t slot = slot_of_op_[op];
-  Pasts next;
-  for (const Configuration& c : configurations_) {
+  LinearizationSet next;
+  for (const Linearization& c : configurations_) {
     if (c.done[slot]) {
       next.insert(c, unknown_);
     } else if (!extend(c, slot, next)) {
@@ -197,7 +197,7 @@ bool Search::finish(uint32_t op) {
     }
   }
   configurations_ = next.all();
-  for (Configuration& c : configurations_) {
+  for (Linearization& c : configurations_) {
     c.done.reset(slot);
   }
   under_way_.reset(slot);
@@ -209,22 +209,22 @@ bool Search::finish(uint32_t op) {
 // to `out` every configuration that can be reached from `from` by applying pending operations,
 // ending with the operation in `slot`. The search is breadth-first. Returns false if the number of
 // configurations exceeds limits_.configurations_max.
-bool Search::extend(const Configuration& from, size_t slot, Pasts& out) {
+bool LinearizationSearch::extend(const Linearization& from, size_t slot, LinearizationSet& out) {
   // Pruning: applying a write with an unknown outcome is pointless if it is overwritten before
   // anything reads it. So the search never lets an unconditional write follow such an unread write.
   // `seen[1]` holds the configurations that end with an unread write, and `seen[0]` all others.
-  struct Step {
-    Configuration past;
+  struct SearchStep {
+    Linearization past;
     bool unseen_write;
   };
-  Pasts seen[2];
+  LinearizationSet seen[2];
   seen[0].insert(from, unknown_);
-  std::deque<Step> work{{from, false}};
+  std::deque<SearchStep> work{{from, false}};
   while (!work.empty()) {
     if (seen[0].size() + seen[1].size() + out.size() > limits_.configurations_max) {
       return false;
     }
-    const Step step = work.front();
+    const SearchStep step = work.front();
     work.pop_front();
     const Slots open = under_way_ & ~step.past.done;
     for (size_t i = open._Find_first(); i < kSlots; i = open._Find_next(i)) {
@@ -239,7 +239,7 @@ bool Search::extend(const Configuration& from, size_t slot, Pasts& out) {
       if (!state || (*state == step.past.state && i != slot) || has_twin_before(i, open)) {
         continue;
       }
-      Configuration after{*state, step.past.done};
+      Linearization after{*state, step.past.done};
       after.done.set(i);
       const bool absorbed = absorb(after);
       const bool unseen_write = op.unknown && !absorbed;
@@ -255,7 +255,7 @@ bool Search::extend(const Configuration& from, size_t slot, Pasts& out) {
 
 // Pending operations with an unknown outcome and the same effect are interchangeable, so the search
 // tries only the first of them. Returns true if an earlier slot holds such an equivalent operation.
-bool Search::has_twin_before(size_t slot, const Slots& open) const {
+bool LinearizationSearch::has_twin_before(size_t slot, const Slots& open) const {
   if (!unknown_[slot]) {
     return false;
   }
@@ -272,7 +272,7 @@ bool Search::has_twin_before(size_t slot, const Slots& open) const {
 
 // Linearizes every pending operation that leaves the value unchanged and is consistent with it,
 // such as a read that returned this value. Returns true if there was such an operation.
-bool Search::absorb(Configuration& c) const {
+bool LinearizationSearch::absorb(Linearization& c) const {
   bool absorbed = false;
   const Slots open = under_way_ & ~c.done & ~unknown_;
   for (size_t i = open._Find_first(); i < kSlots; i = open._Find_next(i)) {
@@ -284,7 +284,7 @@ bool Search::absorb(Configuration& c) const {
   return absorbed;
 }
 
-std::string Search::story(uint32_t op) const {
+std::string LinearizationSearch::story(uint32_t op) const {
   const Operation& culprit = history_[op];
   std::string text = "no linearization explains " + show(culprit) + "\n  beside:";
   std::vector<uint32_t> near;
@@ -307,7 +307,7 @@ std::string show_value(int64_t value) { return value == kAbsent ? "none" : std::
 }  // namespace
 
 Verdict check_linearizable(const std::vector<Operation>& history, const CheckLimits& limits) {
-  return Search(history, limits).run();
+  return LinearizationSearch(history, limits).run();
 }
 
 std::string show(const Operation& op) {

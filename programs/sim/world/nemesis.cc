@@ -173,7 +173,8 @@ void Nemesis::crash(const FaultRule& rule) {
   if (id.none()) {
     return;
   }
-  const auto how = prng_.bernoulli(2, 3) ? Cluster::End::kPowerCut : Cluster::End::kKill;
+  const auto how =
+      prng_.bernoulli(2, 3) ? Cluster::CrashKind::kPowerCut : Cluster::CrashKind::kKill;
   world_.count("crashed");
   cluster_.restart_after(id, how, around(rule.length));
 }
@@ -184,7 +185,8 @@ void Nemesis::crash_leader(const FaultRule& rule) {
     return;
   }
   world_.count("crashed");
-  const auto how = prng_.bernoulli(2, 3) ? Cluster::End::kPowerCut : Cluster::End::kKill;
+  const auto how =
+      prng_.bernoulli(2, 3) ? Cluster::CrashKind::kPowerCut : Cluster::CrashKind::kKill;
   cluster_.restart_after(id, how, around(rule.length));
 }
 
@@ -198,7 +200,7 @@ void Nemesis::crash_inside(const FaultRule&) {
   cluster_.disk(id).arm_freeze(operations);
   if (cluster_.running(id) && prng_.bernoulli(1, 3)) {
     // Restart the node soon, so that the scheduled power cut sometimes hits its recovery.
-    cluster_.restart_after(id, Cluster::End::kKill, Duration::millis(prng_.between(1, 300)));
+    cluster_.restart_after(id, Cluster::CrashKind::kKill, Duration::millis(prng_.between(1, 300)));
     cluster_.disk(id).arm_freeze(operations);
   }
 }
@@ -208,7 +210,7 @@ void Nemesis::crash_all(const FaultRule& rule) {
   world_.count("crashed_all");
   for (const NodeId id : cluster_.ids()) {
     if (cluster_.running(id)) {
-      cluster_.restart_after(id, Cluster::End::kPowerCut, around(rule.length));
+      cluster_.restart_after(id, Cluster::CrashKind::kPowerCut, around(rule.length));
     }
   }
 }
@@ -348,7 +350,7 @@ void Nemesis::half_told(const FaultRule& rule) {
   }
   mend_after(rule, [this, leader, others] {
     if (prng_.bernoulli(2, 3) && cluster_.running(leader)) {
-      cluster_.restart_after(leader, Cluster::End::kPowerCut,
+      cluster_.restart_after(leader, Cluster::CrashKind::kPowerCut,
                              Duration::millis(prng_.between(1, 250)));
     }
     for (const NodeId id : others) {
@@ -398,7 +400,8 @@ void Nemesis::silence(NodeId id, uint64_t told, Duration delay, Duration length)
   });
   world_.after(delay + length, [this, id, others] {
     if (!stopped_ && cluster_.running(id)) {
-      cluster_.restart_after(id, Cluster::End::kPowerCut, Duration::millis(prng_.between(20, 400)));
+      cluster_.restart_after(id, Cluster::CrashKind::kPowerCut,
+                             Duration::millis(prng_.between(20, 400)));
     }
     for (const NodeId other : others) {
       cluster_.network().heal(id, other);
@@ -517,7 +520,7 @@ void Nemesis::bit_rot(const FaultRule& rule) {
   }
   // Usually restart the node, so that recovery reads the corrupted data and notices the damage.
   if (cluster_.running(id) && prng_.bernoulli(2, 3)) {
-    cluster_.restart_after(id, Cluster::End::kPowerCut, around(rule.length));
+    cluster_.restart_after(id, Cluster::CrashKind::kPowerCut, around(rule.length));
   }
 }
 
@@ -529,7 +532,7 @@ void Nemesis::damaged_election(const FaultRule& rule) {
   if (rot_victims_.empty() || stale.none() || stale == rot_victims_.front()) {
     return;
   }
-  cluster_.restart_after(stale, Cluster::End::kKill, rule.length);
+  cluster_.restart_after(stale, Cluster::CrashKind::kKill, rule.length);
   world_.after(rule.length, [this, stale, damaged = rot_victims_.front(), rule] {
     if (stopped_) {
       return;
@@ -539,7 +542,7 @@ void Nemesis::damaged_election(const FaultRule& rule) {
          cluster_.disk(damaged).garble("wal"));
     for (const NodeId id : cluster_.ids()) {
       if (id != stale && cluster_.running(id)) {
-        cluster_.restart_after(id, Cluster::End::kPowerCut,
+        cluster_.restart_after(id, Cluster::CrashKind::kPowerCut,
                                id == damaged ? Duration::millis(10) : rule.length * 2);
       }
     }
@@ -598,7 +601,7 @@ void Nemesis::start_late(NodeId id, const FaultRule& rule) {
        std::to_string(by.millis()) + "ms");
   world_.count("clock_wrong_at_start");
   const bool reboots = prng_.bernoulli(1, 2);
-  cluster_.restart_after(id, reboots ? Cluster::End::kPowerCut : Cluster::End::kKill,
+  cluster_.restart_after(id, reboots ? Cluster::CrashKind::kPowerCut : Cluster::CrashKind::kKill,
                          around(rule.length));
 }
 
@@ -780,7 +783,7 @@ raft::ConfigChange Nemesis::random_change(const raft::Node& leader, std::string&
     }
   }
   change.joint = prng_.bernoulli(1, 3);
-  for (const raft::Change& one : change.changes) {
+  for (const raft::MemberChange& one : change.changes) {
     if (one.kind == raft::ChangeKind::kAddVoter) {
       inside.push_back(one.node);
     }
@@ -811,7 +814,7 @@ void Nemesis::lose_node(const FaultRule&) { operator_.lose_node(); }
 // fault occurs meanwhile, each group must have a leader in another zone by the time the outage
 // ends.
 void Nemesis::lose_zone(const FaultRule& rule) {
-  const Plan& plan = cluster_.plan();
+  const SimulationPlan& plan = cluster_.plan();
   const uint64_t zone = plan.zone_of(any_node());
   std::vector<NodeId> inside;
   std::vector<NodeId> outside;
@@ -824,7 +827,7 @@ void Nemesis::lose_zone(const FaultRule& rule) {
   world_.count("zone_lost");
   for (const NodeId id : inside) {
     if (loses_power) {
-      cluster_.end(id, Cluster::End::kPowerCut);
+      cluster_.end(id, Cluster::CrashKind::kPowerCut);
     } else {
       cut_off(id, outside, true);
     }
@@ -869,7 +872,7 @@ void Nemesis::lose_directory(const FaultRule& rule) {
       return;
     }
     operator_.lose_directory(victim, around(rule.length));
-    cluster_.restart_after(holder, Cluster::End::kPowerCut, Duration::millis(1500));
+    cluster_.restart_after(holder, Cluster::CrashKind::kPowerCut, Duration::millis(1500));
     isolate(behind, false);
   });
 }

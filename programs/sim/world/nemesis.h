@@ -102,7 +102,7 @@ class Nemesis {
   Cluster& cluster_;
   World& world_;
   Prng prng_;
-  Operator operator_;
+  ClusterOperator operator_;
   std::vector<FaultRule> rules_;
   std::vector<NodeId> rot_victims_;
   bool stopped_ = false;

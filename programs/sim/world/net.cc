@@ -30,7 +30,7 @@ void Network::flap(NodeId a, NodeId b) {
   }
 }
 
-Net::Net(Network& network, NodeId self, LifeId life)
+Net::Net(Network& network, NodeId self, IncarnationId life)
     : network_(network), world_(network.world_), self_(self), life_(life) {
   network_.listening_[Network::address_of(self)] = this;
 }
@@ -89,7 +89,7 @@ void Net::try_connect(NodeId peer, uint64_t epoch) {
 }
 
 // Accepts a connection from `peer`. Connections are bidirectional, so this node can reply at once.
-void Net::connected_by(NodeId peer, LifeId life) {
+void Net::connected_by(NodeId peer, IncarnationId life) {
   newest_[peer] = std::max(newest_[peer], life);
   const auto [at, is_new] = links_.try_emplace(peer);
   Link& link = at->second;
@@ -243,7 +243,7 @@ void Net::deliver(NodeId peer, const Link& link, Instant when, std::string frame
   });
 }
 
-void Network::reset(NodeId from, LifeId life, NodeId peer, uint64_t epoch) {
+void Network::reset(NodeId from, IncarnationId life, NodeId peer, uint64_t epoch) {
   const auto it = listening_.find(address_of(from));
   if (it == listening_.end() || it->second->life_ != life || is_cut(peer, from)) {
     return;
@@ -258,7 +258,7 @@ void Network::reset(NodeId from, LifeId life, NodeId peer, uint64_t epoch) {
   });
 }
 
-bool Net::is_outlived(NodeId peer, LifeId life) const {
+bool Net::is_outlived(NodeId peer, IncarnationId life) const {
   const auto newest = newest_.find(peer);
   return newest != newest_.end() && life < newest->second;
 }

@@ -76,7 +76,7 @@ class Network {
 
   // Simulates a TCP reset: tells `from` that its connection to `peer` is no longer open at the
   // other end.
-  void reset(NodeId from, LifeId life, NodeId peer, uint64_t epoch);
+  void reset(NodeId from, IncarnationId life, NodeId peer, uint64_t epoch);
 
   World& world_;
   Prng prng_;
@@ -90,7 +90,7 @@ class Network {
 
 class Net : public env::Net {
  public:
-  Net(Network& network, NodeId self, LifeId life);
+  Net(Network& network, NodeId self, IncarnationId life);
   ~Net() override;
 
   void set_handler(env::NetHandler* handler) override { handler_ = handler; }
@@ -109,10 +109,10 @@ class Net : public env::Net {
   struct Link {
     std::string address;
     bool up = false;
-    bool stalled = false;  // frames are being dropped, and the link will soon time out
-    bool inbound = false;  // opened by the peer; this side does not reconnect
-    uint64_t epoch = 0;    // grows when the link goes down; earlier frames are lost
-    LifeId target{};       // the peer's process when the link was made
+    bool stalled = false;    // frames are being dropped, and the link will soon time out
+    bool inbound = false;    // opened by the peer; this side does not reconnect
+    uint64_t epoch = 0;      // grows when the link goes down; earlier frames are lost
+    IncarnationId target{};  // the peer's process when the link was made
     size_t queued_bytes = 0;
     // Urgent frames have their own queue, so that they can overtake the others.
     struct Channel {
@@ -124,24 +124,24 @@ class Net : public env::Net {
   };
 
   void try_connect(NodeId peer, uint64_t epoch);
-  void connected_by(NodeId peer, LifeId life);
+  void connected_by(NodeId peer, IncarnationId life);
   void stall(NodeId peer, Link& link);
   void go_down(NodeId peer);
   bool send(NodeId peer, std::string frame, bool first);
   void transmit(NodeId peer, Link& link, Link::Channel& channel, std::string frame);
   void deliver(NodeId peer, const Link& link, Instant when, std::string frame);
   void arrive(NodeId from, const std::string& frame);
-  [[nodiscard]] bool is_outlived(NodeId peer, LifeId life) const;
+  [[nodiscard]] bool is_outlived(NodeId peer, IncarnationId life) const;
 
   Network& network_;
   World& world_;
   NodeId self_;
-  LifeId life_;
+  IncarnationId life_;
   env::NetHandler* handler_ = nullptr;
   std::map<NodeId, Link> links_;
   // For each peer, the newest incarnation (process) that has been connected to this process. Frames
   // from older incarnations are dropped, because their connections have been closed.
-  std::map<NodeId, LifeId> newest_;
+  std::map<NodeId, IncarnationId> newest_;
   uint64_t epochs_ = 0;
   bool silent_ = false;
 };

@@ -14,7 +14,7 @@ constexpr size_t kExtraNodesMax = 2;
 
 }  // namespace
 
-Operator::Operator(Cluster& cluster)
+ClusterOperator::ClusterOperator(Cluster& cluster)
     : cluster_(cluster), world_(cluster.world()), prng_(world_.fork_prng()) {
   if (cluster_.plan().placement != 0) {
     world_.after(kWorkInterval, [this] { work(); });
@@ -23,8 +23,8 @@ Operator::Operator(Cluster& cluster)
 
 // ---- starting tasks -----------------------------------------------------------------------------
 
-void Operator::join() {
-  const meta::Map* const map = newest_map();
+void ClusterOperator::join() {
+  const meta::ClusterMap* const map = newest_map();
   if (map == nullptr || cluster_.ids().size() >= cluster_.plan().nodes + kExtraNodesMax) {
     return;
   }
@@ -38,7 +38,7 @@ void Operator::join() {
   begin(Kind::kJoin, id);
 }
 
-void Operator::leave() {
+void ClusterOperator::leave() {
   const NodeId id = spare_node();
   if (!id.none()) {
     note("n" + std::to_string(id.value()) + " starts to leave");
@@ -47,7 +47,7 @@ void Operator::leave() {
   }
 }
 
-void Operator::rest(Duration length) {
+void ClusterOperator::rest(Duration length) {
   const NodeId id = spare_node();
   if (id.none()) {
     return;
@@ -59,7 +59,7 @@ void Operator::rest(Duration length) {
   world_.after(length, [this, id] { std::erase(resting_, id); });
 }
 
-void Operator::replace() {
+void ClusterOperator::replace() {
   const NodeId lost = choose_loss();
   if (lost.none()) {
     return;  // no loss is safe now, or another one is pending
@@ -72,7 +72,7 @@ void Operator::replace() {
   note("n" + std::to_string(lost.value()) + " is lost for good, n" + std::to_string(id.value()) +
        " takes its place");
   world_.count("node_replaced");
-  cluster_.end(lost, Cluster::End::kPowerCut);
+  cluster_.end(lost, Cluster::CrashKind::kPowerCut);
   cluster_.retire(lost);
   cluster_.start(id);
   begin(Kind::kJoin, id, lost);
@@ -80,13 +80,13 @@ void Operator::replace() {
 
 // Destroys a machine permanently without notifying the cluster, which must then evict the node by
 // itself. Does nothing if the cluster would not be allowed to evict that node.
-void Operator::lose_node() {
+void ClusterOperator::lose_node() {
   const NodeId lost = choose_loss();
   if (lost.none()) {
     return;
   }
   losing_ = false;
-  meta::Map map = *newest_map();
+  meta::ClusterMap map = *newest_map();
   if (map.node(lost) != nullptr) {
     map.node(lost)->dead = true;
   }
@@ -97,7 +97,7 @@ void Operator::lose_node() {
   }
 }
 
-NodeId Operator::choose_loss() {
+NodeId ClusterOperator::choose_loss() {
   if (losing_ || stopped_ || !errands_.empty() || !cluster_.unsettled().empty()) {
     return {};
   }
@@ -105,41 +105,41 @@ NodeId Operator::choose_loss() {
   return cluster_.ids()[prng_.below(cluster_.ids().size())];
 }
 
-void Operator::lose_directory(NodeId id, Duration length) {
+void ClusterOperator::lose_directory(NodeId id, Duration length) {
   losing_ = false;
   note("n" + std::to_string(id.value()) + " loses its disk");
   world_.count("directory_lost");
-  cluster_.end(id, Cluster::End::kPowerCut);
+  cluster_.end(id, Cluster::CrashKind::kPowerCut);
   cluster_.disk(id).wipe();
   world_.after(length, [this, id] { cluster_.start(id); });
 }
 
-void Operator::stop() {
+void ClusterOperator::stop() {
   stopped_ = true;
   resting_.clear();
 }
 
-void Operator::begin(Kind kind, NodeId node, NodeId replaces) {
+void ClusterOperator::begin(Kind kind, NodeId node, NodeId replaces) {
   errands_.push_back({kind, node, replaces});
   say(errands_.back());
 }
 
 // ---- retrying tasks until they are complete -----------------------------------------------------
 
-void Operator::work() {
-  if (const meta::Map* const map = newest_map()) {
-    std::erase_if(errands_, [&](const Errand& errand) { return done(errand, *map); });
+void ClusterOperator::work() {
+  if (const meta::ClusterMap* const map = newest_map()) {
+    std::erase_if(errands_, [&](const MembershipTask& errand) { return done(errand, *map); });
     resume_rested(*map);
     switch_off_removed(*map);
   }
-  const std::vector<Errand> open = errands_;
-  for (const Errand& errand : open) {
+  const std::vector<MembershipTask> open = errands_;
+  for (const MembershipTask& errand : open) {
     say(errand);
   }
   world_.after(kWorkInterval, [this] { work(); });
 }
 
-bool Operator::done(const Errand& errand, const meta::Map& map) {
+bool ClusterOperator::done(const MembershipTask& errand, const meta::ClusterMap& map) {
   const meta::Node* const node = map.node(errand.node);
   switch (errand.kind) {
     case Kind::kJoin: return node != nullptr;
@@ -150,7 +150,7 @@ bool Operator::done(const Errand& errand, const meta::Map& map) {
   return true;
 }
 
-void Operator::say(const Errand& errand) {
+void ClusterOperator::say(const MembershipTask& errand) {
   std::vector<NodeId> entry_nodes;
   for (const NodeId id : cluster_.ids()) {
     const node::Placement* const placement = cluster_.placement(id);
@@ -183,16 +183,16 @@ void Operator::say(const Errand& errand) {
   });
 }
 
-void Operator::answered(const Errand& errand, const Status& status) {
+void ClusterOperator::answered(const MembershipTask& errand, const Status& status) {
   // After a retryable error, work() sends the command again. Any other response is final: the
   // command succeeded, had already been applied, or is no longer allowed.
-  if (row_of(status.code()).retry != Retry::kNo) {
+  if (row_of(status.code()).retry != RetrySafety::kNo) {
     return;
   }
-  const size_t dropped = std::erase_if(errands_, [&](const Errand& open) {
+  const size_t dropped = std::erase_if(errands_, [&](const MembershipTask& open) {
     return open.kind == errand.kind && open.node == errand.node;
   });
-  const meta::Map* const map = newest_map();
+  const meta::ClusterMap* const map = newest_map();
   if (!status.ok() && dropped > 0 && errand.kind == Kind::kJoin && map != nullptr &&
       map->node(errand.node) == nullptr) {
     note("n" + std::to_string(errand.node.value()) + " may not join: " + status.to_string());
@@ -204,11 +204,11 @@ void Operator::answered(const Errand& errand, const Status& status) {
 // Sends a resume command for each node that is still marked as drained although its temporary drain
 // (see rest()) is over. This is checked repeatedly, because a delayed drain command may be applied
 // after the first resume command.
-void Operator::resume_rested(const meta::Map& map) {
+void ClusterOperator::resume_rested(const meta::ClusterMap& map) {
   for (const meta::Node& node : map.nodes) {
     const bool rests = std::find(resting_.begin(), resting_.end(), node.id) != resting_.end();
     if (node.state == meta::NodeState::kDraining && !node.leaving && !node.evicted && !rests) {
-      std::erase_if(errands_, [&](const Errand& open) {
+      std::erase_if(errands_, [&](const MembershipTask& open) {
         return open.node == node.id && (open.kind == Kind::kDrain || open.kind == Kind::kResume);
       });
       errands_.push_back({Kind::kResume, node.id, {}});
@@ -217,7 +217,7 @@ void Operator::resume_rested(const meta::Map& map) {
 }
 
 // Switches off the machines that the cluster map shows as removed, after a random delay.
-void Operator::switch_off_removed(const meta::Map& map) {
+void ClusterOperator::switch_off_removed(const meta::ClusterMap& map) {
   const std::vector<NodeId> ids = cluster_.ids();
   for (const NodeId id : ids) {
     const meta::Node* const node = map.node(id);
@@ -231,11 +231,11 @@ void Operator::switch_off_removed(const meta::Map& map) {
   }
 }
 
-const meta::Map* Operator::newest_map() {
-  const meta::Map* newest = nullptr;
+const meta::ClusterMap* ClusterOperator::newest_map() {
+  const meta::ClusterMap* newest = nullptr;
   for (const NodeId id : cluster_.ids()) {
     const node::Placement* const placement = cluster_.placement(id);
-    const meta::Map* const map = placement == nullptr ? nullptr : placement->map();
+    const meta::ClusterMap* const map = placement == nullptr ? nullptr : placement->map();
     if (map != nullptr && (newest == nullptr || map->generation > newest->generation)) {
       newest = map;
     }
@@ -243,8 +243,8 @@ const meta::Map* Operator::newest_map() {
   return newest;
 }
 
-NodeId Operator::spare_node() {
-  const meta::Map* const map = newest_map();
+NodeId ClusterOperator::spare_node() {
+  const meta::ClusterMap* const map = newest_map();
   std::vector<NodeId> active;
   for (const NodeId id : cluster_.ids()) {
     const meta::Node* const node = map == nullptr ? nullptr : map->node(id);
@@ -258,7 +258,7 @@ NodeId Operator::spare_node() {
   return active[prng_.below(active.size())];
 }
 
-void Operator::note(const std::string& what) {
+void ClusterOperator::note(const std::string& what) {
   if (world_.tracing()) {
     world_.trace(NodeId(), "operator: " + what);
   }

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Operator: simulates the administrator who adds and removes the machines of a cluster. It runs in
-// scenarios where replicas are assigned automatically, as in production (`placement 1` in plan.h).
+// ClusterOperator: simulates the administrator who adds and removes the machines of a cluster. It
+// runs in scenarios where replicas are assigned automatically, as in production (`placement 1` in
+// plan.h).
 //
 // Each task is a command to the meta group, the Raft group that stores the cluster map. The command
 // is retried until the map shows its effect or the group rejects it. The nodes do everything else
@@ -26,9 +27,9 @@
 
 namespace quorate::sim {
 
-class Operator {
+class ClusterOperator {
  public:
-  explicit Operator(Cluster& cluster);
+  explicit ClusterOperator(Cluster& cluster);
 
   // These functions start the tasks that are described at the top of this file. They do nothing if
   // the task is currently unsafe or impossible.
@@ -47,20 +48,20 @@ class Operator {
 
  private:
   enum class Kind : uint8_t { kJoin, kLeave, kDrain, kResume };
-  struct Errand {
+  struct MembershipTask {
     Kind kind = Kind::kJoin;
     NodeId node;
     NodeId replaces;
   };
 
   void work();
-  [[nodiscard]] bool done(const Errand& errand, const meta::Map& map);
-  void say(const Errand& errand);
-  void answered(const Errand& errand, const Status& status);
+  [[nodiscard]] bool done(const MembershipTask& errand, const meta::ClusterMap& map);
+  void say(const MembershipTask& errand);
+  void answered(const MembershipTask& errand, const Status& status);
   void begin(Kind kind, NodeId node, NodeId replaces = {});
-  void resume_rested(const meta::Map& map);
-  void switch_off_removed(const meta::Map& map);
-  [[nodiscard]] const meta::Map* newest_map();
+  void resume_rested(const meta::ClusterMap& map);
+  void switch_off_removed(const meta::ClusterMap& map);
+  [[nodiscard]] const meta::ClusterMap* newest_map();
   // Returns a random active node that the cluster can spare. Returns an empty id unless there are
   // more active nodes than the replication factor.
   [[nodiscard]] NodeId spare_node();
@@ -69,7 +70,7 @@ class Operator {
   Cluster& cluster_;
   World& world_;
   Prng prng_;
-  std::vector<Errand> errands_;
+  std::vector<MembershipTask> errands_;
   std::vector<NodeId> resting_;
   bool losing_ = false;
   bool stopped_ = false;

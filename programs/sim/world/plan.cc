@@ -17,12 +17,12 @@ Status bad(const std::string& plan, size_t line, const std::string& what) {
 
 // The name of a setting and the field that it sets.
 using Field = std::variant<uint64_t*, uint32_t*, int64_t*, Duration*>;
-struct Setting {
+struct PlanSetting {
   std::string_view name;
   Field field;
 };
 
-std::vector<Setting> settings_of(Plan& plan) {
+std::vector<PlanSetting> settings_of(SimulationPlan& plan) {
   return {
       {"nodes", &plan.nodes},
       {"spares", &plan.spares},
@@ -124,7 +124,7 @@ bool parse_fault(std::istringstream& words, FaultRule& rule) {
   return true;
 }
 
-Status parse_line(Plan& plan, size_t number, const std::string& line) {
+Status parse_line(SimulationPlan& plan, size_t number, const std::string& line) {
   std::istringstream words(line);
   std::string name;
   if (!(words >> name)) {
@@ -154,7 +154,7 @@ Status parse_line(Plan& plan, size_t number, const std::string& line) {
     return Status();
   }
   words >> word;
-  for (const Setting& setting : settings_of(plan)) {
+  for (const PlanSetting& setting : settings_of(plan)) {
     if (setting.name == name) {
       if (!set(setting.field, word)) {
         return bad(plan.name, number, "bad value: " + word);
@@ -167,7 +167,7 @@ Status parse_line(Plan& plan, size_t number, const std::string& line) {
 
 }  // namespace
 
-uint64_t Plan::zone_of(NodeId node) const {
+uint64_t SimulationPlan::zone_of(NodeId node) const {
   const uint64_t place = node.value() - 1;
   if (zones == 0) {
     return 0;
@@ -178,7 +178,7 @@ uint64_t Plan::zone_of(NodeId node) const {
   return place % zones;
 }
 
-Duration Plan::round_trip(NodeId from, NodeId to) const {
+Duration SimulationPlan::round_trip(NodeId from, NodeId to) const {
   const uint64_t low = std::min(zone_of(from), zone_of(to));
   const uint64_t high = std::max(zone_of(from), zone_of(to));
   if (low == high || distances.empty()) {
@@ -207,8 +207,8 @@ Result<Duration> parse_duration(std::string_view text) {
   return Status(Code::kInvalidArgument, "a duration must end in a unit: s, ms or us");
 }
 
-Result<Plan> parse_plan(const std::string& name, std::string_view text) {
-  Plan plan;
+Result<SimulationPlan> parse_plan(const std::string& name, std::string_view text) {
+  SimulationPlan plan;
   plan.name = name;
   std::istringstream lines{std::string(text)};
   size_t number = 0;
@@ -231,10 +231,10 @@ Result<Plan> parse_plan(const std::string& name, std::string_view text) {
   return plan;
 }
 
-Result<std::vector<Plan>> load_plans() {
-  std::vector<Plan> plans;
+Result<std::vector<SimulationPlan>> load_plans() {
+  std::vector<SimulationPlan> plans;
   for (const EmbeddedPlan& embedded : embedded_plans()) {
-    Result<Plan> plan = parse_plan(std::string(embedded.name), embedded.text);
+    Result<SimulationPlan> plan = parse_plan(std::string(embedded.name), embedded.text);
     RETURN_IF_ERROR(plan);
     plans.push_back(std::move(*plan));
   }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Plan: the scenario of a simulation, which is its cluster, its workloads and its faults. It is
-// parsed from a short text file:
+// SimulationPlan: the scenario of a simulation, which is its cluster, its workloads and its faults.
+// It is parsed from a short text file:
 //
 //   # One setting per line; a comment begins with '#'.
 //   nodes 3                          machines at the start of the cluster
@@ -29,7 +29,7 @@ struct FaultRule {
   Duration length;
 };
 
-struct Plan {
+struct SimulationPlan {
   std::string name;
   // The cluster.
   uint64_t nodes = 3;
@@ -68,7 +68,7 @@ struct Plan {
   uint64_t stream_workers = 0;
   uint64_t task_workers = 0;
   uint64_t store_clients = 0;
-  uint64_t redis_clients = 0;                 // also enables the workloads Pops and Messages
+  uint64_t redis_clients = 0;  // also enables the workloads BlockingPopWorkload and PubSubWorkload
   uint64_t cleanup_items = 1'000;             // keys per step that builds or drops an index
   Duration attempt = Duration::millis(1500);  // how long a client waits for a node
   Duration duration = Duration::seconds(20);
@@ -92,7 +92,7 @@ struct Plan {
   [[nodiscard]] Duration round_trip(NodeId from, NodeId to) const;
 };
 
-[[nodiscard]] Result<Plan> parse_plan(const std::string& name, std::string_view text);
+[[nodiscard]] Result<SimulationPlan> parse_plan(const std::string& name, std::string_view text);
 
 // The plan files of the folder plans/, which are compiled into the binary.
 struct EmbeddedPlan {
@@ -101,7 +101,7 @@ struct EmbeddedPlan {
 };
 [[nodiscard]] std::span<const EmbeddedPlan> embedded_plans();
 // Returns all embedded plans, parsed, in the order of their names.
-[[nodiscard]] Result<std::vector<Plan>> load_plans();
+[[nodiscard]] Result<std::vector<SimulationPlan>> load_plans();
 
 // Parses "20s", "150ms", "50us".
 [[nodiscard]] Result<Duration> parse_duration(std::string_view text);

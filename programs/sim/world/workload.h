@@ -34,7 +34,7 @@ class Workload {
  protected:
   // Records a violation, which ends the simulation.
   void complain(const std::string& text);
-  // Returns a random think time for a client, with the mean Plan::think.
+  // Returns a random think time for a client, with the mean SimulationPlan::think.
   [[nodiscard]] Duration pause();
   // Chooses a random node and stores it in `node`. Returns its frontend, or null if the node is not
   // running or is paused.

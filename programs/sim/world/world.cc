@@ -17,7 +17,7 @@ std::string show(Duration duration) {
 World::World(uint64_t seed)
     : now_(Instant::from_nanos(0)), hash_(mix64(seed)), prng_(seed), lives_(1) {}
 
-void World::at(LifeId life, Instant when, Action action) {
+void World::at(IncarnationId life, Instant when, Action action) {
   ASSERT(when >= now_, "an event cannot be in the past");
   uint32_t slot = 0;
   if (free_slots_.empty()) {
@@ -43,7 +43,7 @@ bool World::step() {
   free_slots_.push_back(position.slot);
   ASSERT(position.when >= now_);
   now_ = position.when;
-  Life& life = lives_[event.life.value()];
+  Incarnation& life = lives_[event.life.value()];
   if (!life.alive) {
     return true;
   }
@@ -56,7 +56,7 @@ bool World::step() {
   return true;
 }
 
-void World::run(LifeId life, Action action) {
+void World::run(IncarnationId life, Action action) {
   ++events_;
   action();
   if (after_event_) {
@@ -74,24 +74,24 @@ void World::run_until(Instant when) {
   }
 }
 
-LifeId World::begin_life() {
+IncarnationId World::begin_life() {
   lives_.emplace_back();
-  return LifeId(static_cast<uint32_t>(lives_.size() - 1));
+  return IncarnationId(static_cast<uint32_t>(lives_.size() - 1));
 }
 
-void World::end_life(LifeId life) {
+void World::end_life(IncarnationId life) {
   ASSERT(!life.none() && lives_[life.value()].alive);
   lives_[life.value()].alive = false;
   lives_[life.value()].waiting.clear();
 }
 
-void World::pause(LifeId life) {
+void World::pause(IncarnationId life) {
   ASSERT(!life.none() && alive(life));
   lives_[life.value()].paused = true;
 }
 
-void World::resume(LifeId life) {
-  Life& entry = lives_[life.value()];
+void World::resume(IncarnationId life) {
+  Incarnation& entry = lives_[life.value()];
   if (!entry.alive || !entry.paused) {
     return;
   }
@@ -103,8 +103,8 @@ void World::resume(LifeId life) {
   }
 }
 
-bool World::alive(LifeId life) const { return lives_[life.value()].alive; }
-bool World::paused(LifeId life) const { return lives_[life.value()].paused; }
+bool World::alive(IncarnationId life) const { return lives_[life.value()].alive; }
+bool World::paused(IncarnationId life) const { return lives_[life.value()].paused; }
 
 Duration World::between(Duration low, Duration high) {
   return Duration::nanos(prng_.between(low.nanos(), high.nanos()));
@@ -169,7 +169,7 @@ Instant ClockModel::world_time_of(Instant when) const {
 
 env::TimerId Timer::start(Instant when, Callback callback) {
   const uint64_t id = next_id_++;
-  timers_.emplace(id, Pending{when, std::move(callback)});
+  timers_.emplace(id, PendingTimer{when, std::move(callback)});
   arm(id, when);
   return static_cast<env::TimerId>(id);
 }
@@ -219,7 +219,7 @@ void Timer::turn() {
 
 void Timer::post(Callback callback) {
   const uint64_t id = next_id_++;
-  timers_.emplace(id, Pending{clock_.local(), std::move(callback)});
+  timers_.emplace(id, PendingTimer{clock_.local(), std::move(callback)});
   world_.after(life_, Duration(), [this, id] { fire(id); });
 }
 

@@ -7,9 +7,9 @@
 // the bytes that nodes send and write, verifies that: two runs of one seed must end with the same
 // hash.
 //
-// A Life is one run of a process. Each event belongs either to a process or to the world itself.
-// When a process ends, its pending events are dropped. While a process is paused (SIGSTOP), its
-// clock keeps running and its events are queued. They all run, in order, when it resumes.
+// An Incarnation is one run of a process. Each event belongs either to a process or to the world
+// itself. When a process ends, its pending events are dropped. While a process is paused (SIGSTOP),
+// its clock keeps running and its events are queued. They all run, in order, when it resumes.
 #pragma once
 
 #include <cstdint>
@@ -32,7 +32,7 @@ namespace quorate::sim {
 
 // Identifies one run of a process, from its start to its death. Zero is used for the simulator's
 // own events, which belong to no process.
-using LifeId = Strong<struct LifeTag, uint32_t>;
+using IncarnationId = StrongInteger<struct LifeTag, uint32_t>;
 
 class World {
  public:
@@ -43,10 +43,10 @@ class World {
   World& operator=(const World&) = delete;
 
   // ---- events -------------------------------------------------------------------------------
-  void at(Instant when, Action action) { at(LifeId(), when, std::move(action)); }
-  void at(LifeId life, Instant when, Action action);
+  void at(Instant when, Action action) { at(IncarnationId(), when, std::move(action)); }
+  void at(IncarnationId life, Instant when, Action action);
   void after(Duration delay, Action action) { at(now_ + delay, std::move(action)); }
-  void after(LifeId life, Duration delay, Action action) {
+  void after(IncarnationId life, Duration delay, Action action) {
     at(life, now_ + delay, std::move(action));
   }
   // Runs the next event; false if there is none.
@@ -58,15 +58,15 @@ class World {
   void stop() { stopped_ = true; }
   [[nodiscard]] bool stopped() const { return stopped_; }
   // Sets a hook that is called after each event, with the process to which the event belonged.
-  void set_after_event(UniqueFunction<void(LifeId)> hook) { after_event_ = std::move(hook); }
+  void set_after_event(UniqueFunction<void(IncarnationId)> hook) { after_event_ = std::move(hook); }
 
   // ---- processes --------------------------------------------------------------------------------
-  [[nodiscard]] LifeId begin_life();
-  void end_life(LifeId life);
-  void pause(LifeId life);
-  void resume(LifeId life);
-  [[nodiscard]] bool alive(LifeId life) const;
-  [[nodiscard]] bool paused(LifeId life) const;
+  [[nodiscard]] IncarnationId begin_life();
+  void end_life(IncarnationId life);
+  void pause(IncarnationId life);
+  void resume(IncarnationId life);
+  [[nodiscard]] bool alive(IncarnationId life) const;
+  [[nodiscard]] bool paused(IncarnationId life) const;
 
   // ---- random numbers, hash and counters --------------------------------------------------------
   [[nodiscard]] Prng fork_prng() { return prng_.fork(); }
@@ -77,8 +77,8 @@ class World {
   [[nodiscard]] uint64_t hash() const { return hash_; }
   [[nodiscard]] uint64_t events() const { return events_; }
   [[nodiscard]] Instant now() const { return now_; }
-  // Increments the coverage counter of a rare code path. A test scenario (Plan) fails if a counter
-  // in its must_reach list stays zero.
+  // Increments the coverage counter of a rare code path. A test scenario (SimulationPlan) fails if
+  // a counter in its must_reach list stays zero.
   void count(std::string_view path, uint64_t times = 1);
   [[nodiscard]] const std::map<std::string, uint64_t, std::less<>>& counts() const {
     return counts_;
@@ -93,7 +93,7 @@ class World {
 
  private:
   struct Event {
-    LifeId life;
+    IncarnationId life;
     Action action;
   };
   struct Position {
@@ -108,13 +108,13 @@ class World {
       return number > other.number;
     }
   };
-  struct Life {
+  struct Incarnation {
     bool alive = true;
     bool paused = false;
     std::vector<Action> waiting;
   };
 
-  void run(LifeId life, Action action);
+  void run(IncarnationId life, Action action);
 
   Instant now_;
   uint64_t number_ = 0;
@@ -125,8 +125,8 @@ class World {
   std::vector<Position> heap_;
   std::vector<Event> slots_;
   std::vector<uint32_t> free_slots_;
-  std::vector<Life> lives_;
-  UniqueFunction<void(LifeId)> after_event_;
+  std::vector<Incarnation> lives_;
+  UniqueFunction<void(IncarnationId)> after_event_;
   std::map<std::string, uint64_t, std::less<>> counts_;
   bool print_ = false;
 };
@@ -180,7 +180,7 @@ class Clock : public env::Clock {
 
 class Timer : public env::Timer {
  public:
-  Timer(World& world, const ClockModel& clock, LifeId life)
+  Timer(World& world, const ClockModel& clock, IncarnationId life)
       : world_(world), clock_(clock), life_(life), prng_(world.fork_prng()) {}
 
   env::TimerId start(Instant when, Callback callback) override;
@@ -189,7 +189,7 @@ class Timer : public env::Timer {
   void post(Callback callback) override;
 
  private:
-  struct Pending {
+  struct PendingTimer {
     Instant when;
     Callback callback;
   };
@@ -200,10 +200,10 @@ class Timer : public env::Timer {
 
   World& world_;
   const ClockModel& clock_;
-  LifeId life_;
+  IncarnationId life_;
   Prng prng_;
   uint64_t next_id_ = 1;
-  std::map<uint64_t, Pending> timers_;
+  std::map<uint64_t, PendingTimer> timers_;
   std::vector<Callback> deferred_;
   bool turn_pending_ = false;
 };

@@ -25,7 +25,7 @@ TEST(world, events_run_by_time_and_then_by_the_order_in_which_they_were_made) {
 
 TEST(world, the_events_of_a_terminated_process_never_run) {
   World world(1);
-  const LifeId life = world.begin_life();
+  const IncarnationId life = world.begin_life();
   bool ran = false;
   world.after(life, Duration::millis(1), [&] { ran = true; });
   world.end_life(life);
@@ -35,7 +35,7 @@ TEST(world, the_events_of_a_terminated_process_never_run) {
 
 TEST(world, the_events_of_a_paused_process_run_in_order_when_it_resumes) {
   World world(1);
-  const LifeId life = world.begin_life();
+  const IncarnationId life = world.begin_life();
   std::string order;
   world.after(life, Duration::millis(1), [&] { order += 'a'; });
   world.after(life, Duration::millis(2), [&] { order += 'b'; });
@@ -138,7 +138,7 @@ struct Pair {
 
   World world;
   Network network;
-  LifeId life_a, life_b;
+  IncarnationId life_a, life_b;
   Ear ear_a, ear_b;
   std::unique_ptr<Net> a, b;
 };

@@ -20,7 +20,7 @@ std::string_view value_of(const std::vector<JsonFields::Member>& fields, const s
     names.push_back(field.name);
   }
   const size_t found = find_name(name, names).number;
-  if (found == FoundName::kNone || fields[found].value == "null") {
+  if (found == ColumnMatch::kNone || fields[found].value == "null") {
     return "";
   }
   return fields[found].value;
@@ -55,7 +55,7 @@ Status no_change(const std::string& why) { return Status(Code::kInvalidArgument,
 
 }  // namespace
 
-Changes::Changes(const kernel::Table& table, bool dates_deletions)
+ChangelogDecoder::ChangelogDecoder(const kernel::Table& table, bool dates_deletions)
     : is_debezium_(option(table, "format") == "debezium"),
       has_keys_(is_in_kafka(table)),
       dated_column_(dates_deletions ? table.event_time : ""),
@@ -76,8 +76,8 @@ Changes::Changes(const kernel::Table& table, bool dates_deletions)
   }
 }
 
-Status Changes::add(std::string_view key, std::string_view value,
-                    std::vector<std::string>& objects) {
+Status ChangelogDecoder::add(std::string_view key, std::string_view value,
+                             std::vector<std::string>& objects) {
   if (is_debezium_) {
     value = payload_of(value);
     if (!value.empty() && value != "null") {
@@ -104,7 +104,7 @@ Status Changes::add(std::string_view key, std::string_view value,
   return Status::success();
 }
 
-Status Changes::add_event(std::string_view value, std::vector<std::string>& objects) {
+Status ChangelogDecoder::add_event(std::string_view value, std::vector<std::string>& objects) {
   Fields event;
   if (!json_.split(value, event) || value_of(event, "op").empty()) {
     return no_change("the line is not a Debezium change event with op, before and after");
@@ -127,7 +127,8 @@ Status Changes::add_event(std::string_view value, std::vector<std::string>& obje
     return no_change("the event must have the row in the field 'after'");
   }
   for (const JsonFields::Member& field : after) {
-    if (is_unavailable(field.value) && find_name(field.name, columns_).number != FoundName::kNone) {
+    if (is_unavailable(field.value) &&
+        find_name(field.name, columns_).number != ColumnMatch::kNone) {
       return no_change("the event lacks the unchanged value of " + field.name +
                        ". In Postgres, set REPLICA IDENTITY FULL for the table");
     }
@@ -140,7 +141,7 @@ Status Changes::add_event(std::string_view value, std::vector<std::string>& obje
   return Status::success();
 }
 
-std::string Changes::deletion_of(Fields before, const Fields& event) {
+std::string ChangelogDecoder::deletion_of(Fields before, const Fields& event) {
   if (dated_column_.empty()) {
     return object_of(before, {}, true);
   }
@@ -158,7 +159,7 @@ std::string Changes::deletion_of(Fields before, const Fields& event) {
   return object_of(before, {}, true);
 }
 
-std::string_view Changes::payload_of(std::string_view text) {
+std::string_view ChangelogDecoder::payload_of(std::string_view text) {
   Fields fields;
   const auto has = [&fields](std::string_view name) {
     return std::ranges::any_of(fields, [name](const auto& field) { return field.name == name; });
@@ -172,7 +173,7 @@ std::string_view Changes::payload_of(std::string_view text) {
   return text;
 }
 
-Changes::Key Changes::key_in(const Fields& fields) const {
+ChangelogDecoder::Key ChangelogDecoder::key_in(const Fields& fields) const {
   Key key;
   for (const std::string& column : key_) {
     if (key.emplace_back(value_of(fields, column)).empty()) {
@@ -184,7 +185,7 @@ Changes::Key Changes::key_in(const Fields& fields) const {
 
 // Parses the key of a Kafka message. The key may be a JSON object with the PRIMARY KEY columns. If
 // there is only one such column, the key may also be its bare value, as JSON or plain text.
-Changes::Key Changes::key_of_message(std::string_view key) {
+ChangelogDecoder::Key ChangelogDecoder::key_of_message(std::string_view key) {
   key = has_keys_ ? payload_of(key) : "";
   Fields fields;
   if (Key known = json_.split(key, fields) ? key_in(fields) : Key(); !known.empty()) {
@@ -204,7 +205,7 @@ Changes::Key Changes::key_of_message(std::string_view key) {
   return {json_text(as_text(is_json ? text : key))};
 }
 
-std::string Changes::object_of(const Fields& fields, const Key& key, bool deletes) const {
+std::string ChangelogDecoder::object_of(const Fields& fields, const Key& key, bool deletes) const {
   std::string object = deletes ? R"({"_deleted":true)" : R"({"_deleted":false)";
   for (size_t i = 0; i < key.size(); ++i) {
     object += "," + json_text(key_[i]) + ":" + key[i];

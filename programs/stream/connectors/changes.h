@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Changes: converts the messages of a changelog (upserts or Debezium events) into flat JSON
-// objects, one per row. An object that deletes its key has the field "_deleted": true.
+// ChangelogDecoder: converts the messages of a changelog (upserts or Debezium events) into flat
+// JSON objects, one per row. An object that deletes its key has the field "_deleted": true.
 //
 //   upsert     {"id":1,"n":2}                                    unchanged
 //              the same with the key 1 in Kafka                  {"id":1,"n":2}
@@ -21,11 +21,11 @@
 
 namespace quorate::stream {
 
-class Changes {
+class ChangelogDecoder {
  public:
   // If `dates_deletions` is true, a Debezium delete event gets its commit time as its event time.
   // Otherwise the deletion would have the old timestamp of the row that it deletes.
-  Changes(const kernel::Table& table, bool dates_deletions);
+  ChangelogDecoder(const kernel::Table& table, bool dates_deletions);
 
   // Converts one message into up to two rows, and appends them to `objects` as JSON. An empty
   // `value` is a tombstone. `key` is empty if the message has no key.

@@ -22,12 +22,12 @@ class Cluster {
   [[nodiscard]] virtual Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
                                                                     const kernel::Table& table) = 0;
   // Implements the SQL function get_key(). Reader threads may call this concurrently.
-  [[nodiscard]] virtual Result<kernel::Outside::Values> look_up(
+  [[nodiscard]] virtual Result<kernel::ExternalFunctions::Values> look_up(
       const std::string& keyspace, const std::vector<std::string>& keys) = 0;
   // Identifies the current attempt, that is, this execution of the job by a worker. File sinks use
   // it to fence off earlier attempts (see FileGuard). Returns nullopt if the cluster does not
   // manage this job.
-  [[nodiscard]] virtual std::optional<Attempt> attempt() { return std::nullopt; }
+  [[nodiscard]] virtual std::optional<JobAttempt> attempt() { return std::nullopt; }
 
   // Fails if the job's restored state does not match the contents of its tables. To detect that,
   // the cluster stores a version number ("mark") for each table; see worker/table_marks.h. The

@@ -33,7 +33,7 @@ Result<CsvColumns> csv_columns(const kernel::Table& table, std::string_view head
   result.count = names.size();
   for (const kernel::Column& column : table.columns) {
     const size_t found = find_name(column.name, names).number;
-    if (found == FoundName::kNone) {
+    if (found == ColumnMatch::kNone) {
       std::string known;
       for (const std::string& name : names) {
         if (!known.empty()) {

@@ -182,7 +182,7 @@ Status Decoder::prepare_csv(kernel::Engine& engine, const Table& table,
   shape_.parts.resize(fields_);
   for (size_t i = 0; i < used.size(); ++i) {
     values.push_back(used[i] ? input[fields->of_column[i]].name : "");
-    shape_.parts[fields->of_column[i]] = used[i] ? table.shapes[i] : kernel::Shape();
+    shape_.parts[fields->of_column[i]] = used[i] ? table.shapes[i] : kernel::JsonShape();
   }
   auto chain = engine.compile(input, read_query(table, values, "edge"));
   RETURN_IF_ERROR(chain);
@@ -199,7 +199,7 @@ Status Decoder::prepare_json(kernel::Engine& engine, const Table& table,
   }
   const std::vector<Column> columns = read_columns(in_utc);
   std::vector<Column> wanted;
-  shape_.kind = kernel::Shape::Kind::kObject;
+  shape_.kind = kernel::JsonShape::Kind::kObject;
   for (size_t i = 0; i < columns.size(); ++i) {
     if (used[i]) {
       wanted.push_back(columns[i]);
@@ -294,7 +294,7 @@ Status Decoder::fill_complete(Lines lines) {
 }
 
 Status Decoder::push(Lines lines, const std::string& name, uint64_t first,
-                     const kernel::Visit& visit, std::span<const Message> messages) {
+                     const kernel::BatchVisitor& visit, std::span<const Message> messages) {
   const Input input{lines, name, first, visit, messages};
   if (changes_) {
     return push_changes(input);
@@ -327,7 +327,7 @@ Status Decoder::push_texts(Lines texts, Origins origins, const Input& input) {
   // line at a time to find the bad one. A parser that fails emits no rows, so the next can start
   // over.
   Status status;
-  const auto is_done = [&](const kernel::Chain& chain, kernel::Batch batch) {
+  const auto is_done = [&](const kernel::FilterProjectChain& chain, kernel::Batch batch) {
     bool is_read = false;
     status = convert(chain, batch, origins, input, is_read);
     return is_read || !is_unreadable(status);
@@ -349,8 +349,8 @@ Status Decoder::push_texts(Lines texts, Origins origins, const Input& input) {
   return push_each(texts, origins, input);
 }
 
-Status Decoder::convert(const kernel::Chain& chain, kernel::Batch batch, Origins origins,
-                        const Input& input, bool& is_read) {
+Status Decoder::convert(const kernel::FilterProjectChain& chain, kernel::Batch batch,
+                        Origins origins, const Input& input, bool& is_read) {
   const auto make_rows = [&](kernel::Batch& columns) {
     return rows_.push(columns, [&](kernel::Batch& rows) {
       is_read = true;
@@ -378,7 +378,7 @@ std::vector<std::string> Decoder::missing_columns() const {
   return missing;
 }
 
-Status Decoder::give(kernel::Batch& rows, const kernel::Visit& visit) const {
+Status Decoder::give(kernel::Batch& rows, const kernel::BatchVisitor& visit) const {
   if (ahead_ == 0) {
     return visit(rows);
   }

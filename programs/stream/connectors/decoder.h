@@ -73,7 +73,7 @@ class Decoder {
   // or queue) and `first` (the number of the first line). If needs_messages() is true, a caller
   // that reads a topic or queue must pass the metadata of each line in `messages`.
   [[nodiscard]] Status push(std::span<const std::string_view> lines, const std::string& name,
-                            uint64_t first, const kernel::Visit& visit,
+                            uint64_t first, const kernel::BatchVisitor& visit,
                             std::span<const Message> messages = {});
   [[nodiscard]] bool needs_messages() const { return message_rows_ || changes_; }
   // True if an empty line is a row: in CSV with one column, that is how NULL is written.
@@ -89,7 +89,7 @@ class Decoder {
     std::span<const std::string_view> lines;
     const std::string& name;
     uint64_t first;
-    const kernel::Visit& visit;
+    const kernel::BatchVisitor& visit;
     std::span<const Message> messages;
   };
   using Lines = std::span<const std::string_view>;
@@ -108,9 +108,9 @@ class Decoder {
   [[nodiscard]] Status push_each(Lines texts, Origins origins, const Input& input);
   // Converts the batch to table rows and passes them to `input.visit`. Sets `is_read` once decoding
   // has succeeded, so that the caller can tell parse errors from downstream errors.
-  [[nodiscard]] Status convert(const kernel::Chain& chain, kernel::Batch batch, Origins origins,
-                               const Input& input, bool& is_read);
-  [[nodiscard]] Status give(kernel::Batch& rows, const kernel::Visit& visit) const;
+  [[nodiscard]] Status convert(const kernel::FilterProjectChain& chain, kernel::Batch batch,
+                               Origins origins, const Input& input, bool& is_read);
+  [[nodiscard]] Status give(kernel::Batch& rows, const kernel::BatchVisitor& visit) const;
   // Handles an unparsable line: skips it if on_error = 'skip', and fails otherwise.
   [[nodiscard]] Status reject(const Input& input, size_t line, const Status& why);
 
@@ -122,11 +122,11 @@ class Decoder {
 
   // The fast JSON parser. It is null if a column has a type that this parser does not support.
   std::unique_ptr<JsonRows> plain_rows_;
-  kernel::Chain plain_;  // converts the output of plain_rows_ to the table's columns
+  kernel::FilterProjectChain plain_;  // converts the output of plain_rows_ to the table's columns
   std::unique_ptr<kernel::TextRows> texts_;
   std::vector<std::string> unquoted_;  // storage for unescaped CSV fields
-  kernel::Chain chain_;                // converts the raw text in texts_ to the table's columns
-  kernel::Shape shape_;                // the structure of a line; for CSV, one part for each field
+  kernel::FilterProjectChain chain_;   // converts the raw text in texts_ to the table's columns
+  kernel::JsonShape shape_;            // the structure of a line; for CSV, one part for each field
   JsonFields json_;
   std::vector<bool> found_;  // for each of shape_.names: seen in some line
   // DuckDB's parser fails on a JSON line that lacks a field. If this flag is true, json_ first adds
@@ -134,10 +134,10 @@ class Decoder {
   // decode, or from the start if it must also check values for rounding (exact.h).
   bool has_gaps_ = false;
   std::vector<std::string> completed_;  // the lines with missing fields added
-  std::optional<Changes> changes_;
+  std::optional<ChangelogDecoder> changes_;
   std::optional<MessageRows> message_rows_;
-  kernel::Chain rows_;           // adds computed columns and the watermark
-  std::vector<size_t> numbers_;  // 0, 1, 2, ...: used as Origins if texts map 1:1 to lines
+  kernel::FilterProjectChain rows_;  // adds computed columns and the watermark
+  std::vector<size_t> numbers_;      // 0, 1, 2, ...: used as Origins if texts map 1:1 to lines
   uint64_t skipped_ = 0;
   std::vector<SkippedLine> unread_;
 };

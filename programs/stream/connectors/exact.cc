@@ -58,13 +58,13 @@ bool has_time_of_day(std::string_view date) {
 
 }  // namespace
 
-bool needs_exact_values(const kernel::Shape& shape) {
-  return shape.exact != kernel::Shape::Exact::kNone ||
+bool needs_exact_values(const kernel::JsonShape& shape) {
+  return shape.exact != kernel::JsonShape::ExactCast::kNone ||
          std::ranges::any_of(shape.parts, needs_exact_values);
 }
 
-Status check_exact(std::string_view text, const kernel::Shape& shape) {
-  using enum kernel::Shape::Exact;
+Status check_exact(std::string_view text, const kernel::JsonShape& shape) {
+  using enum kernel::JsonShape::ExactCast;
   const auto misfit = [text](const std::string& why) {
     return Status(Code::kInvalidArgument,
                   "the value " + as_text(text.substr(0, 100)) + " does not fit its column, " + why);

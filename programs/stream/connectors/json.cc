@@ -218,9 +218,9 @@ bool JsonScanner::skip_members(char close, int depth) {
   return consume(close);
 }
 
-using kernel::Shape;
+using kernel::JsonShape;
 
-bool JsonFields::complete(std::string_view object, const Shape& shape, std::string& result) {
+bool JsonFields::complete(std::string_view object, const JsonShape& shape, std::string& result) {
   at_ = copied_ = object.data();
   end_ = at_ + object.size();
   result_ = &result;
@@ -254,23 +254,23 @@ bool JsonFields::split(std::string_view object, std::vector<Member>& fields) {
   return false;
 }
 
-bool JsonFields::read_value(const Shape& shape) {
-  if (shape.kind == Shape::Kind::kObject && next() == '{') {
+bool JsonFields::read_value(const JsonShape& shape) {
+  if (shape.kind == JsonShape::Kind::kObject && next() == '{') {
     return read_object(shape);
   }
-  if (shape.kind == Shape::Kind::kMap && next() == '{') {
+  if (shape.kind == JsonShape::Kind::kMap && next() == '{') {
     return each_field([&](Name) { return read_value(shape.parts.front()); });
   }
-  if (shape.kind == Shape::Kind::kList && next() == '[') {
+  if (shape.kind == JsonShape::Kind::kList && next() == '[') {
     return read_list(shape.parts.front());
   }
-  if (shape.exact == Shape::Exact::kNone) {
+  if (shape.exact == JsonShape::ExactCast::kNone) {
     return skip_value();
   }
   return read_exact(shape);
 }
 
-bool JsonFields::read_exact(const Shape& shape) {
+bool JsonFields::read_exact(const JsonShape& shape) {
   (void)next();
   const char* const begin = at_;
   if (!skip_value()) {
@@ -284,14 +284,14 @@ bool JsonFields::read_exact(const Shape& shape) {
   // Remove a fraction that consists of zeros. DuckDB would otherwise read 9007199254740993.0 as a
   // DOUBLE, which changes its last digit.
   const size_t point = value.find(".0");
-  if (shape.exact == Shape::Exact::kNumber && point != std::string_view::npos &&
+  if (shape.exact == JsonShape::ExactCast::kNumber && point != std::string_view::npos &&
       value.find_first_not_of('0', point + 1) == std::string_view::npos) {
     put(begin + point, "", value.size() - point);
   }
   // Quote a number that goes into a text column, so that it keeps its digits. DuckDB would
   // otherwise convert it to the nearest DOUBLE first.
-  if (std::string_view number;
-      shape.exact == Shape::Exact::kText && JsonScanner(value, unescaped_).read_number(number)) {
+  if (std::string_view number; shape.exact == JsonShape::ExactCast::kText &&
+                               JsonScanner(value, unescaped_).read_number(number)) {
     put(begin, json_text(number), number.size());
   }
   return true;
@@ -300,7 +300,7 @@ bool JsonFields::read_exact(const Shape& shape) {
 // Reads an object in up to two passes. The first pass matches its fields to the names in `shape`.
 // The second, if needed, renames fields and descends into nested values. One pass is not enough,
 // because a later field with the exact name wins over an earlier one that differs in case.
-bool JsonFields::read_object(const Shape& shape) {
+bool JsonFields::read_object(const JsonShape& shape) {
   struct Field {
     const char* name = nullptr;
     bool is_exact = false;
@@ -312,11 +312,11 @@ bool JsonFields::read_object(const Shape& shape) {
   const bool is_whole = each_field([&](Name name) {
     is_empty = false;
     const auto [number, is_exact] = find_name(unquoted(name), shape.names);
-    if (number != FoundName::kNone &&
+    if (number != ColumnMatch::kNone &&
         (fields[number].name == nullptr || (is_exact && !fields[number].is_exact))) {
       fields[number] = {name.data(), is_exact};
-      may_change |= !is_exact || shape.parts[number].kind != Shape::Kind::kValue ||
-                    shape.parts[number].exact != Shape::Exact::kNone;
+      may_change |= !is_exact || shape.parts[number].kind != JsonShape::Kind::kValue ||
+                    shape.parts[number].exact != JsonShape::ExactCast::kNone;
     }
     return skip_value();
   });
@@ -349,7 +349,7 @@ bool JsonFields::read_object(const Shape& shape) {
   return is_read;
 }
 
-bool JsonFields::read_list(const Shape& part) {
+bool JsonFields::read_list(const JsonShape& part) {
   ++at_;
   if (next() == ']') {
     return consume(']');
@@ -501,7 +501,7 @@ bool JsonRows::read_row(std::string_view line, size_t row) {
   if (!scanner.consume('}')) {
     size_t place = 0;
     do {
-      FoundName column;
+      ColumnMatch column;
       if (!find_column(scanner, place++, column) || !scanner.consume(':') ||
           !read_field(scanner, column, row)) {
         return false;
@@ -519,7 +519,7 @@ bool JsonRows::read_row(std::string_view line, size_t row) {
   return scanner.is_at_end();
 }
 
-bool JsonRows::find_column(JsonScanner& scanner, size_t place, FoundName& column) {
+bool JsonRows::find_column(JsonScanner& scanner, size_t place, ColumnMatch& column) {
   if (!scanner.take_exactly("\"")) {
     return false;
   }
@@ -541,8 +541,8 @@ bool JsonRows::find_column(JsonScanner& scanner, size_t place, FoundName& column
   return true;
 }
 
-bool JsonRows::read_field(JsonScanner& scanner, FoundName column, size_t row) {
-  if (column.number == FoundName::kNone) {
+bool JsonRows::read_field(JsonScanner& scanner, ColumnMatch column, size_t row) {
+  if (column.number == ColumnMatch::kNone) {
     return scanner.skip_value();
   }
   Field& field = fields_[column.number];

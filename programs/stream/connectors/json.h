@@ -83,7 +83,7 @@ class JsonFields {
  public:
   // Writes the rewritten object to `result`. Returns false if the text is not an object or is
   // truncated.
-  [[nodiscard]] bool complete(std::string_view object, const kernel::Shape& shape,
+  [[nodiscard]] bool complete(std::string_view object, const kernel::JsonShape& shape,
                               std::string& result);
   struct Member {
     std::string name;
@@ -102,10 +102,10 @@ class JsonFields {
   // A raw field name, including its quotes.
   using Name = std::string_view;
 
-  [[nodiscard]] bool read_value(const kernel::Shape& shape);
-  [[nodiscard]] bool read_exact(const kernel::Shape& shape);
-  [[nodiscard]] bool read_object(const kernel::Shape& shape);
-  [[nodiscard]] bool read_list(const kernel::Shape& part);
+  [[nodiscard]] bool read_value(const kernel::JsonShape& shape);
+  [[nodiscard]] bool read_exact(const kernel::JsonShape& shape);
+  [[nodiscard]] bool read_object(const kernel::JsonShape& shape);
+  [[nodiscard]] bool read_list(const kernel::JsonShape& part);
   // Calls `visit` with the name of each field of an object. `visit` must read or skip the value.
   [[nodiscard]] bool each_field(const std::function<bool(Name)>& visit);
   [[nodiscard]] bool skip_value();
@@ -158,24 +158,24 @@ class JsonRows {
   };
   // Most lines have the same fields in the same order. So the parser first tries the field that the
   // previous line had at the same position.
-  struct Guess {
+  struct FieldPrediction {
     std::string name;  // the field name, followed by its closing quote
-    FoundName column;
+    ColumnMatch column;
   };
 
   explicit JsonRows(const std::vector<Type>& types) : rows_(types) {}
   [[nodiscard]] bool read_row(std::string_view line, size_t row);
   // Finds the column that the next field belongs to, if there is one.
-  [[nodiscard]] bool find_column(JsonScanner& scanner, size_t place, FoundName& column);
-  [[nodiscard]] bool read_field(JsonScanner& scanner, FoundName column, size_t row);
+  [[nodiscard]] bool find_column(JsonScanner& scanner, size_t place, ColumnMatch& column);
+  [[nodiscard]] bool read_field(JsonScanner& scanner, ColumnMatch column, size_t row);
   [[nodiscard]] bool read_value(JsonScanner& scanner, size_t column, size_t row);
   [[nodiscard]] bool read_time(std::string_view text, kernel::Time& time);
 
   kernel::ValueRows rows_;
   std::vector<std::string> names_;  // the column names
   std::vector<Field> fields_;
-  std::vector<Guess> guesses_;         // by field position
-  std::deque<std::string> unescaped_;  // storage for strings with escapes
+  std::vector<FieldPrediction> guesses_;  // by field position
+  std::deque<std::string> unescaped_;     // storage for strings with escapes
   // The most recently parsed date ("2026-01-31"). day_begin_ caches its time at midnight.
   std::string day_;
   kernel::Time day_begin_ = 0;

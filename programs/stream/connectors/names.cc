@@ -13,13 +13,13 @@ char small(char c) { return c >= 'A' && c <= 'Z' ? static_cast<char>(c | 0x20) :
 
 }  // namespace
 
-FoundName find_name(std::string_view name, const std::vector<std::string>& names) {
-  FoundName found;
+ColumnMatch find_name(std::string_view name, const std::vector<std::string>& names) {
+  ColumnMatch found;
   for (size_t i = 0; i < names.size(); ++i) {
     if (names[i] == name) {
       return {i, true};
     }
-    if (found.number == FoundName::kNone &&
+    if (found.number == ColumnMatch::kNone &&
         std::equal(name.begin(), name.end(), names[i].begin(), names[i].end(),
                    [](char one, char other) { return small(one) == small(other); })) {
       found.number = i;

@@ -16,14 +16,14 @@ namespace quorate::stream {
 // SQL names are case-insensitive, so a table often has `userid` where the data has `userId`. A
 // field whose name differs only in case matches the column, unless another field matches it
 // exactly.
-struct FoundName {
+struct ColumnMatch {
   static constexpr size_t kNone = SIZE_MAX;
   size_t number = kNone;
   bool is_exact = false;
 };
 
 // Finds the exact name in `names`, or else the first name that differs only in case.
-[[nodiscard]] FoundName find_name(std::string_view name, const std::vector<std::string>& names);
+[[nodiscard]] ColumnMatch find_name(std::string_view name, const std::vector<std::string>& names);
 
 // Quotes a string for JSON: "a text".
 [[nodiscard]] std::string json_text(std::string_view text);

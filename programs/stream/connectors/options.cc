@@ -15,18 +15,18 @@ namespace {
 
 using Words = std::vector<std::string_view>;
 
-enum class Use : uint8_t { kBoth, kSource, kSink };
+enum class OptionScope : uint8_t { kBoth, kSource, kSink };
 
 struct Option {
   std::string_view name;
-  Use use = Use::kBoth;
+  OptionScope use = OptionScope::kBoth;
   Words connectors = {};  // the connectors that support the option; empty: all
   Words values = {};      // the allowed values; empty: any
   bool is_number = false;
 };
 
 const std::vector<Option>& known_options() {
-  using enum Use;
+  using enum OptionScope;
   static const Words decoded = {"stdin", "file", "kafka", "queue", "stream"};
   static const Words sources = {"stdin", "file",  "generator", "nexmark",
                                 "kafka", "queue", "stream"};
@@ -124,7 +124,7 @@ std::string mismatch_of(const kernel::Table& table) {
   const std::string format = option(table, "format");
   const auto is_computed = [&table](const std::string& name) {
     return name == table.arrival ||
-           std::ranges::count(table.computed, name, &kernel::Computed::name) > 0;
+           std::ranges::count(table.computed, name, &kernel::ComputedColumn::name) > 0;
   };
   if (std::ranges::all_of(table.columns, is_computed, &kernel::Column::name)) {
     return "the table needs at least one column that is not computed";
@@ -214,9 +214,9 @@ Status check_local(const std::string& path) {
 
 Status check_directions(const kernel::Table& table, bool is_read, bool is_written) {
   for (const Option& known : known_options()) {
-    const bool is_ignored = known.use == Use::kSource
+    const bool is_ignored = known.use == OptionScope::kSource
                                 ? is_written && !is_read
-                                : known.use == Use::kSink && is_read && !is_written;
+                                : known.use == OptionScope::kSink && is_read && !is_written;
     if (is_ignored && table.options.contains(std::string(known.name))) {
       return Status(Code::kInvalidArgument,
                     "table " + table.name + ": the option " + std::string(known.name) + " is for " +

@@ -94,8 +94,7 @@ struct OpenFile {
   [[nodiscard]] OpenFile next() const { return {.writer = writer, .number = number + 1}; }
 };
 
-// Layout: the format and the columns of the output files.
-struct Layout {
+struct FileLayout {
   std::string format;
   bool has_partitions = false;
   kernel::RowFiles files = {};  // how DuckDB writes the files; `path` is not set
@@ -110,8 +109,8 @@ struct Layout {
       writer.bytes(name);
     }
   }
-  [[nodiscard]] static Layout read(Reader& reader) {
-    Layout layout{std::string(reader.bytes()), reader.boolean()};
+  [[nodiscard]] static FileLayout read(Reader& reader) {
+    FileLayout layout{std::string(reader.bytes()), reader.boolean()};
     layout.files.select = reader.bytes();
     layout.files.options = reader.bytes();
     for (size_t left = reader.count(1); left > 0; --left) {
@@ -121,16 +120,17 @@ struct Layout {
   }
   // `files.select` is the SELECT list that produces the file's columns. It contains each name and
   // type, so the comparison also detects a renamed column or a changed type.
-  bool operator==(const Layout& other) const {
+  bool operator==(const FileLayout& other) const {
     return files.select == other.files.select && files.options == other.files.options;
   }
 };
 
-// Portion: what one checkpoint stores for this sink: the rows since the previous checkpoint, the
-// file that they belong to, and whether they are the last rows of that file (`completes`).
-struct Portion {
+// CheckpointedRows: what one checkpoint stores for this sink: the rows since the previous
+// checkpoint, the file that they belong to, and whether they are the last rows of that file
+// (`completes`).
+struct CheckpointedRows {
   OpenFile file;  // the file as it was before these rows were added
-  Layout layout;
+  FileLayout layout;
   bool completes = false;
   std::string_view rows = {};
 
@@ -145,11 +145,11 @@ struct Portion {
     writer.raw(rows);
     return bytes;
   }
-  [[nodiscard]] static Result<Portion> read(std::string_view bytes) {
+  [[nodiscard]] static Result<CheckpointedRows> read(std::string_view bytes) {
     Reader reader(bytes);
-    const Portion portion{
+    const CheckpointedRows portion{
         {reader.varint(), reader.varint(), Time(reader.varint()), reader.varint()},
-        Layout::read(reader),
+        FileLayout::read(reader),
         reader.boolean(),
         reader.rest()};
     if (!reader.ok()) {
@@ -168,7 +168,7 @@ struct Portion {
 class RotatingSink final : public Sink {
  public:
   RotatingSink(kernel::Engine& engine, const kernel::Table& table, fs::path directory,
-               Layout layout, std::unique_ptr<FileGuard> guard)
+               FileLayout layout, std::unique_ptr<FileGuard> guard)
       : engine_(engine),
         period_(table.rotate),
         directory_(std::move(directory)),
@@ -196,7 +196,7 @@ class RotatingSink final : public Sink {
   Result<std::string> seal() override { return seal_portion(is_due()); }
 
   Status absorb(std::string_view sealed) override {
-    const auto portion = Portion::read(sealed);
+    const auto portion = CheckpointedRows::read(sealed);
     RETURN_IF_ERROR(portion);
     note_rows();
     rows_ += portion->rows;
@@ -204,7 +204,7 @@ class RotatingSink final : public Sink {
   }
 
   Status resume(std::string_view sealed) override {
-    const auto portion = Portion::read(sealed);
+    const auto portion = CheckpointedRows::read(sealed);
     RETURN_IF_ERROR(portion);
     open_ = portion->file_after();
     const auto done = last_done(open_);
@@ -219,7 +219,7 @@ class RotatingSink final : public Sink {
   }
 
   Status put_out(std::string_view sealed) override {
-    auto portion = Portion::read(sealed);
+    auto portion = CheckpointedRows::read(sealed);
     RETURN_IF_ERROR(portion);
     // If the script's format or columns have changed since these rows were checkpointed, complete
     // their file now. New rows cannot go into that file, because a file has only one layout.
@@ -249,7 +249,7 @@ class RotatingSink final : public Sink {
   }
 
   std::string seal_portion(bool completes) {
-    const Portion portion{open_, layout_, completes, rows_};
+    const CheckpointedRows portion{open_, layout_, completes, rows_};
     std::string sealed = portion.bytes();
     open_ = portion.file_after();
     rows_.clear();
@@ -281,7 +281,7 @@ class RotatingSink final : public Sink {
     return number;
   }
 
-  Status put(const Portion& portion) const {
+  Status put(const CheckpointedRows& portion) const {
     const OpenFile& file = portion.file;
     const auto done = last_done(file);
     RETURN_IF_ERROR(done);
@@ -310,7 +310,7 @@ class RotatingSink final : public Sink {
     return sync_path(directory_);
   }
 
-  Status convert(const OpenFile& file, const Layout& layout) const {
+  Status convert(const OpenFile& file, const FileLayout& layout) const {
     const fs::path ready = hidden(file, ".ready");
     std::error_code error;
     fs::remove_all(ready, error);
@@ -322,8 +322,9 @@ class RotatingSink final : public Sink {
     RETURN_IF_ERROR(rows);
     kernel::RowFiles files = layout.files;
     files.path = layout.has_partitions ? ready : ready / "data_0";
-    RETURN_IF_ERROR(engine_.write_files(
-        files, [&rows](const kernel::Visit& visit) { return kernel::each_batch(*rows, visit); }));
+    RETURN_IF_ERROR(engine_.write_files(files, [&rows](const kernel::BatchVisitor& visit) {
+      return kernel::each_batch(*rows, visit);
+    }));
     const auto made = files_below(ready);
     RETURN_IF_ERROR(made);
     for (const fs::path& path : *made) {
@@ -377,7 +378,7 @@ class RotatingSink final : public Sink {
   kernel::Engine& engine_;
   const Time period_;
   const fs::path directory_;
-  const Layout layout_;
+  const FileLayout layout_;
   const std::unique_ptr<FileGuard> guard_;  // null if only one attempt can run at a time
   OpenFile open_;
   std::string rows_;  // rows that seal() has not yet moved into a checkpoint
@@ -387,7 +388,7 @@ class RotatingSink final : public Sink {
   bool has_put_ = false;
 };
 
-Layout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& columns) {
+FileLayout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& columns) {
   const std::string format = option(table, "format").empty() ? "json" : option(table, "format");
   kernel::RowFiles files{.select = "", .options = "FORMAT " + format};
   for (const kernel::Column& column : columns) {
@@ -422,7 +423,7 @@ Layout layout_of(const kernel::Table& table, const std::vector<kernel::Column>& 
 
 Result<std::unique_ptr<Sink>> open_rotating_sink(kernel::Engine& engine, const kernel::Table& table,
                                                  const std::vector<kernel::Column>& columns,
-                                                 const std::optional<Attempt>& attempt) {
+                                                 const std::optional<JobAttempt>& attempt) {
   std::error_code error;
   fs::path directory = option(table, "path");
   fs::create_directories(directory, error);

@@ -26,6 +26,6 @@ namespace quorate::stream {
 // `attempt` is set, a FileGuard (sink.h) keeps such earlier attempts from writing to the directory.
 [[nodiscard]] Result<std::unique_ptr<Sink>> open_rotating_sink(
     kernel::Engine& engine, const kernel::Table& table, const std::vector<kernel::Column>& columns,
-    const std::optional<Attempt>& attempt);
+    const std::optional<JobAttempt>& attempt);
 
 }  // namespace quorate::stream

@@ -78,7 +78,7 @@ Result<std::unique_ptr<OwnerFile>> lock(const std::string& path, int flags) {
 }  // namespace
 
 Result<std::unique_ptr<FileGuard>> FileGuard::claim(const std::string& path,
-                                                    const Attempt& attempt) {
+                                                    const JobAttempt& attempt) {
   const std::string owner = path + ".owner";
   const auto file = lock(owner, O_CREAT);
   RETURN_IF_ERROR(file);
@@ -224,7 +224,7 @@ std::string valid_json(const std::string& value, const std::string& condition) {
 
 class LineSink final : public Sink {
  public:
-  LineSink(kernel::Chain encode, std::string header, Output output)
+  LineSink(kernel::FilterProjectChain encode, std::string header, Output output)
       : encode_(std::move(encode)),
         output_(std::move(output)),
         text_(std::move(header)),
@@ -319,7 +319,7 @@ class LineSink final : public Sink {
     return text.size();
   }
 
-  const kernel::Chain encode_;
+  const kernel::FilterProjectChain encode_;
   const Output output_;
   std::string text_;
   bool is_held_ = false;
@@ -477,7 +477,7 @@ Write standard_output() {
 }
 
 Result<Output> open_output(const kernel::Table& table, bool is_resumed,
-                           const std::optional<Attempt>& attempt) {
+                           const std::optional<JobAttempt>& attempt) {
   const std::string connector = option(table, "connector");
   if (connector == "stdout") {
     return Output{standard_output()};

@@ -15,9 +15,9 @@
 
 namespace quorate::stream {
 
-// Attempt: one execution of a job by one process. The processes of earlier attempts may still be
+// One execution of a job by one process. The processes of earlier attempts may still be
 // running.
-struct Attempt {
+struct JobAttempt {
   std::string name = {};  // unique for each attempt
 
   // Fails with kLeaseLost if another attempt has taken over the job.
@@ -37,18 +37,18 @@ class FileGuard {
  public:
   // Makes `attempt` the owner of the file. Fails if another attempt has taken over the job.
   [[nodiscard]] static Result<std::unique_ptr<FileGuard>> claim(const std::string& path,
-                                                                const Attempt& attempt);
+                                                                const JobAttempt& attempt);
 
   // Calls `function`, which writes to the file, while the ".owner" file is locked. Fails without
   // calling it if another attempt of the job has taken over the file.
   [[nodiscard]] Status write(const std::function<Status()>& function) const;
 
  private:
-  FileGuard(std::string path, Attempt attempt)
+  FileGuard(std::string path, JobAttempt attempt)
       : path_(std::move(path)), attempt_(std::move(attempt)) {}
 
   const std::string path_;  // path of the owner file
-  const Attempt attempt_;
+  const JobAttempt attempt_;
 };
 
 // Writes text to an output immediately.
@@ -175,7 +175,7 @@ struct SortedSet {
 // Opens the output that the option `connector` names. A file is truncated unless `is_resumed`. If
 // `attempt` is set, a FileGuard fences off earlier attempts that may still be running.
 [[nodiscard]] Result<Output> open_output(const kernel::Table& table, bool is_resumed,
-                                         const std::optional<Attempt>& attempt = {});
+                                         const std::optional<JobAttempt>& attempt = {});
 [[nodiscard]] Write standard_output();
 
 }  // namespace quorate::stream

@@ -24,7 +24,7 @@
 
 namespace quorate::stream {
 
-// LineReader: reads the lines of a file or of standard input, as many at a time as are available.
+// Reads the lines of a file or of standard input, as many at a time as are available.
 class LineReader {
  public:
   // Takes ownership of the descriptor. `name` is used in error messages.
@@ -208,7 +208,7 @@ class LineSource final : public Source {
   LineSource(std::unique_ptr<LineReader> reader, kernel::Engine& engine, kernel::Table table)
       : reader_(std::move(reader)), engine_(engine), table_(std::move(table)) {}
 
-  Result<bool> read(const kernel::Visit& visit) override {
+  Result<bool> read(const kernel::BatchVisitor& visit) override {
     if (!decoder_) {
       RETURN_IF_ERROR(open());
     }

@@ -14,9 +14,9 @@
 
 namespace quorate::stream {
 
-// Share: says which parts of a source, such as Kafka partitions, one of `count` reader threads
+// Says which parts of a source, such as Kafka partitions, one of `count` reader threads
 // reads. The parts are dealt out in round-robin order.
-struct Share {
+struct ReaderShare {
   size_t index = 0;
   size_t count = 1;
   [[nodiscard]] bool has(uint64_t part) const { return part % count == index; }
@@ -29,8 +29,8 @@ struct Partition {
   uint64_t lag = 0;                          // rows that are available but not yet read
 };
 
-// Making: benchmark metrics of a source that generates its rows.
-struct Making {
+// GeneratorStats: benchmark metrics of a source that generates its rows.
+struct GeneratorStats {
   std::chrono::nanoseconds processor_time = {};
   // The time from a row's scheduled generation until all operators had processed the row, in
   // nanoseconds. The histogram is empty if the generator's rate is unlimited.
@@ -44,12 +44,12 @@ class Source {
   // Each reader thread has its own Source. Makes this one read only its share of the input, such as
   // some Kafka partitions. Returns false if the source cannot be split. Must be called before
   // resume().
-  [[nodiscard]] virtual bool divide(const Share&) { return false; }
+  [[nodiscard]] virtual bool divide(const ReaderShare&) { return false; }
 
   // Waits for rows and passes them to `visit` in one or more batches. A batch has the columns of
   // the table, followed by the watermark of each row. Returns false at the end of input. A source
   // that can block must return periodically without rows, so that checkpoints continue.
-  [[nodiscard]] virtual Result<bool> read(const kernel::Visit& visit) = 0;
+  [[nodiscard]] virtual Result<bool> read(const kernel::BatchVisitor& visit) = 0;
   // True if read() would not wait.
   [[nodiscard]] virtual bool is_ready() const { return true; }
   // Returns true if the source may wait for input indefinitely.
@@ -74,7 +74,7 @@ class Source {
   [[nodiscard]] virtual std::vector<std::string> missing_columns() const { return {}; }
 
   // Returns the CPU time and latency metrics of a generator source, or null for any other source.
-  [[nodiscard]] virtual const Making* making() const { return nullptr; }
+  [[nodiscard]] virtual const GeneratorStats* making() const { return nullptr; }
 
   // Returns the position of the next read(), for resume() in another process. Fails if the source
   // cannot be replayed.

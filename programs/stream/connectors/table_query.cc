@@ -17,7 +17,7 @@ kernel::Table read_table(const kernel::Table& table) {
   kernel::Table read = table;
   for (size_t i = table.columns.size(); i-- > 0;) {
     const std::string& name = table.columns[i].name;
-    const auto is_named = [&name](const kernel::Computed& one) { return one.name == name; };
+    const auto is_named = [&name](const kernel::ComputedColumn& one) { return one.name == name; };
     if (name == table.arrival || std::ranges::any_of(table.computed, is_named)) {
       read.columns.erase(read.columns.begin() + static_cast<ptrdiff_t>(i));
       read.shapes.erase(read.shapes.begin() + static_cast<ptrdiff_t>(i));
@@ -54,12 +54,13 @@ namespace {
 
 // Describes how to read a column. `type` is the SQL type of the raw input field, and `value` is the
 // SQL expression that converts the field to the column's declared type.
-struct Form {
+struct ColumnConversion {
   std::string type;
   std::string value;
 };
 
-Form form_of(const kernel::Table& table, const kernel::Column& column, const std::string& value) {
+ColumnConversion form_of(const kernel::Table& table, const kernel::Column& column,
+                         const std::string& value) {
   std::string form;
   if (has_timestamps(column)) {
     form = timestamps_of(table);

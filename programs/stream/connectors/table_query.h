@@ -28,7 +28,7 @@ namespace quorate::stream {
                                      const std::string& from);
 // Returns a query that selects all columns of the table, followed by the watermark. Its input
 // `from` must have the table's non-computed columns and the message metadata. The column for a
-// row's arrival time is NULL; the class Feed fills it in later.
+// row's arrival time is NULL; the class SourceFeed fills it in later.
 [[nodiscard]] std::string table_query(const kernel::Table& table, const std::string& from);
 
 // Returns the subquery that computes the rows of a generator source from the option `values`. The

@@ -26,7 +26,7 @@ constexpr size_t kCellMax = 40;
 using Row = std::vector<std::string>;
 
 // Compares cells by their count of leading digits first, so that "9" sorts before "10".
-struct ByCells {
+struct NaturalCellOrder {
   bool operator()(const Row& one, const Row& other) const {
     return std::lexicographical_compare(
         one.begin(), one.end(), other.begin(), other.end(),
@@ -42,7 +42,7 @@ struct ByCells {
 
 class TableSink final : public Sink {
  public:
-  TableSink(kernel::Chain texts, Row names, Write write, bool is_updating)
+  TableSink(kernel::FilterProjectChain texts, Row names, Write write, bool is_updating)
       : texts_(std::move(texts)),
         names_(std::move(names)),
         write_(std::move(write)),
@@ -165,11 +165,12 @@ class TableSink final : public Sink {
     return text + "\n";
   }
 
-  const kernel::Chain texts_;
+  const kernel::FilterProjectChain texts_;
   const Row names_;
   const Write write_;
   const bool is_updating_;
-  std::multiset<Row, ByCells> current_;  // the rows of an updating result, shown as a preview
+  std::multiset<Row, NaturalCellOrder>
+      current_;  // the rows of an updating result, shown as a preview
   bool has_changed_ = false;
   std::vector<size_t> widths_;
   std::vector<Row> final_;  // not written yet

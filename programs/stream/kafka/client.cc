@@ -80,7 +80,7 @@ Result<Client> connect(const kernel::Table& table, rd_kafka_type_t type, const S
   const auto refuse = [&] {
     return Status(Code::kInvalidArgument, "table " + table.name + ": " + why);
   };
-  std::unique_ptr<rd_kafka_conf_t, Destroy<rd_kafka_conf_destroy>> made(rd_kafka_conf_new());
+  std::unique_ptr<rd_kafka_conf_t, HandleDeleter<rd_kafka_conf_destroy>> made(rd_kafka_conf_new());
   for (const auto& [name, value] : *all) {
     if (rd_kafka_conf_set(made.get(), name.c_str(), value.c_str(), why, sizeof(why)) !=
         RD_KAFKA_CONF_OK) {

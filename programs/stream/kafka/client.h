@@ -17,18 +17,18 @@
 namespace quorate::stream::kafka {
 
 template <auto kDestroy>
-struct Destroy {
+struct HandleDeleter {
   template <class T>
   void operator()(T* object) const {
     kDestroy(object);
   }
 };
-using Client = std::unique_ptr<rd_kafka_t, Destroy<rd_kafka_destroy>>;
-using Topic = std::unique_ptr<rd_kafka_topic_t, Destroy<rd_kafka_topic_destroy>>;
-using Queue = std::unique_ptr<rd_kafka_queue_t, Destroy<rd_kafka_queue_destroy>>;
-using Error = std::unique_ptr<rd_kafka_error_t, Destroy<rd_kafka_error_destroy>>;
+using Client = std::unique_ptr<rd_kafka_t, HandleDeleter<rd_kafka_destroy>>;
+using Topic = std::unique_ptr<rd_kafka_topic_t, HandleDeleter<rd_kafka_topic_destroy>>;
+using Queue = std::unique_ptr<rd_kafka_queue_t, HandleDeleter<rd_kafka_queue_destroy>>;
+using Error = std::unique_ptr<rd_kafka_error_t, HandleDeleter<rd_kafka_error_destroy>>;
 using Offsets = std::unique_ptr<rd_kafka_topic_partition_list_t,
-                                Destroy<rd_kafka_topic_partition_list_destroy>>;
+                                HandleDeleter<rd_kafka_topic_partition_list_destroy>>;
 
 // The timeout of calls that wait for a broker.
 inline constexpr int kTimeoutMillis = 30'000;

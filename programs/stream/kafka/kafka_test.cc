@@ -71,7 +71,7 @@ TEST_F(Topics, a_sink_counts_the_rows_that_it_merges_from_its_copies) {
 
 // Partitions may be added to the topic later.
 TEST_F(Topics, a_reader_without_a_partition_waits_for_one) {
-  ToyBrokers brokers;
+  MockBrokers brokers;
   brokers.create("t", 1);
   for (const bool is_bounded : {false, true}) {
     auto source = open_source(*engine_, table(", brokers = '" + brokers.address() + "'" +
@@ -87,7 +87,7 @@ TEST_F(Topics, a_reader_without_a_partition_waits_for_one) {
 
 // A reader of only some of the partitions must also tell an outage from an idle partition.
 TEST_F(Topics, a_partition_is_not_idle_while_no_broker_responds) {
-  ToyBrokers brokers;
+  MockBrokers brokers;
   brokers.create("t", 1);
   auto source = open_source(*engine_, table(", brokers = '" + brokers.address() + "', idle = 1"));
   ASSERT_TRUE(source.ok()) << source.status().message();

@@ -18,8 +18,8 @@
 
 namespace quorate::stream::kafka {
 
-// Transactions: writes each batch of records (a Part) to a Kafka topic exactly once, even if
-// processes die.
+// TransactionalProducer: writes each batch of records (a RecordBatch) to a Kafka topic exactly
+// once, even if processes die.
 //
 // The parts are written in order, each in one transaction. The transaction also commits the running
 // count of records as the offset of a dedicated consumer group. After a crash, the next process
@@ -32,21 +32,22 @@ namespace quorate::stream::kafka {
 //
 // A record is encoded as a length-prefixed key and value. NULL is encoded as the empty string. Any
 // other key or value starts with a marker byte.
-struct Part {
+struct RecordBatch {
   std::string_view records;
   uint64_t end = 0;  // total number of records up to the end of this part
 };
 
-class Transactions {
+class TransactionalProducer {
  public:
   // `id` is the transactional id. It also names the consumer group whose offset stores the count of
   // committed records. The table must outlive this object.
-  Transactions(const kernel::Table& table, std::string id) : table_(table), id_(std::move(id)) {}
+  TransactionalProducer(const kernel::Table& table, std::string id)
+      : table_(table), id_(std::move(id)) {}
 
   // Blocks until the part is committed, and retries while the brokers are unavailable. If the
   // retries are cut short, as by give_up(), the result may be kUnavailable: the part may or may not
   // be committed. REQUIRES: all earlier parts are committed.
-  [[nodiscard]] Status put(const Part& part);
+  [[nodiscard]] Status put(const RecordBatch& part);
 
   // Makes a running put() return soon, even if no broker responds. May be called from another
   // thread.
@@ -58,11 +59,11 @@ class Transactions {
   [[nodiscard]] Result<uint64_t> committed() const;
 
  private:
-  [[nodiscard]] Status try_to_put(const Part& part);
+  [[nodiscard]] Status try_to_put(const RecordBatch& part);
   // Creates the producer. This fences other producers with the same id, so that their transactions
   // can no longer commit.
   [[nodiscard]] Status open();
-  [[nodiscard]] Status commit(const Part& part);
+  [[nodiscard]] Status commit(const RecordBatch& part);
   template <class Call>
   [[nodiscard]] Status repeat(const Call& call) const;
 
@@ -116,7 +117,7 @@ Status produce(const kernel::Table& table, rd_kafka_topic_t* topic, std::string_
 
 // If a transaction fails, it may still have committed. The retry finds that out in the same way as
 // a restarted process: it creates a new producer and reads the committed record count.
-Status Transactions::put(const Part& part) {
+Status TransactionalProducer::put(const RecordBatch& part) {
   while (true) {
     const Status status = try_to_put(part);
     if (status.ok()) {
@@ -141,7 +142,7 @@ Status Transactions::put(const Part& part) {
   }
 }
 
-Status Transactions::try_to_put(const Part& part) {
+Status TransactionalProducer::try_to_put(const RecordBatch& part) {
   if (producer_ == nullptr) {
     RETURN_IF_ERROR(open());
     const auto end = committed();
@@ -155,7 +156,7 @@ Status Transactions::try_to_put(const Part& part) {
 
 // Repeats a call of librdkafka's transaction API as long as its error is retriable.
 template <class Call>
-Status Transactions::repeat(const Call& call) const {
+Status TransactionalProducer::repeat(const Call& call) const {
   Error error(call());
   while (error != nullptr && rd_kafka_error_is_retriable(error.get()) != 0 && !is_given_up_) {
     std::this_thread::sleep_for(kPauseBetweenTries);
@@ -167,7 +168,7 @@ Status Transactions::repeat(const Call& call) const {
   return Status::success();
 }
 
-Status Transactions::open() {
+Status TransactionalProducer::open() {
   auto producer = connect(table_, RD_KAFKA_PRODUCER, {{"transactional.id", id_}});
   RETURN_IF_ERROR(producer);
   RETURN_IF_ERROR(
@@ -177,7 +178,7 @@ Status Transactions::open() {
   return Status::success();
 }
 
-Result<uint64_t> Transactions::committed() const {
+Result<uint64_t> TransactionalProducer::committed() const {
   const auto reader = connect(table_, RD_KAFKA_CONSUMER,
                               {{"group.id", id_}, {"isolation.level", "read_committed"}});
   RETURN_IF_ERROR(reader);
@@ -195,11 +196,11 @@ Result<uint64_t> Transactions::committed() const {
   return static_cast<uint64_t>(found.offset);
 }
 
-Status Transactions::commit(const Part& part) {
+Status TransactionalProducer::commit(const RecordBatch& part) {
   RETURN_IF_ERROR(repeat([&] { return rd_kafka_begin_transaction(producer_.get()); }));
   RETURN_IF_ERROR(produce(table_, topic_.get(), part.records));
   const std::unique_ptr<rd_kafka_consumer_group_metadata_t,
-                        Destroy<rd_kafka_consumer_group_metadata_destroy>>
+                        HandleDeleter<rd_kafka_consumer_group_metadata_destroy>>
       group(rd_kafka_consumer_group_metadata_new(id_.c_str()));
   const Offsets end = offsets_of(table_, part.end);
   RETURN_IF_ERROR(repeat([&] {
@@ -230,7 +231,7 @@ std::string new_id(const kernel::Table& table) {
 // which runs in the background while the job continues.
 class KafkaSink final : public Sink {
  public:
-  KafkaSink(kernel::Table table, kernel::Chain encode)
+  KafkaSink(kernel::Table table, kernel::FilterProjectChain encode)
       : table_(std::move(table)),
         encode_(std::move(encode)),
         transactions_(table_, new_id(table_)) {}
@@ -311,7 +312,7 @@ class KafkaSink final : public Sink {
     if (reader.left() == 0 || age < kOffsetRetentionMin) {
       return true;
     }
-    const auto count = Transactions(table_, id).committed();
+    const auto count = TransactionalProducer(table_, id).committed();
     RETURN_IF_ERROR(count);
     return *count > 0;
   }
@@ -327,7 +328,7 @@ class KafkaSink final : public Sink {
       // These rows come from the checkpoint of a previous process, which may have written them or
       // may still be trying to. Reusing that process's transactional ID fences it off. The record
       // count that it has committed then shows whether the rows still have to be written.
-      return Transactions(table_, std::string(id)).put({reader.rest(), end});
+      return TransactionalProducer(table_, std::string(id)).put({reader.rest(), end});
     }
     send(std::string(reader.rest()), end);
     return Status::success();
@@ -348,11 +349,11 @@ class KafkaSink final : public Sink {
   }
 
   const kernel::Table table_;
-  const kernel::Chain encode_;
+  const kernel::FilterProjectChain encode_;
   std::string records_;  // encoded records that are not yet sent or in a checkpoint
   uint64_t count_ = 0;   // total number of records so far
   bool is_held_ = false;
-  Transactions transactions_;
+  TransactionalProducer transactions_;
   std::future<Status> sending_;
 };
 
@@ -360,7 +361,7 @@ class KafkaSink final : public Sink {
 // acknowledged all earlier rows. After a crash, the rows since the last checkpoint are sent again.
 class AtLeastOnceSink final : public Sink {
  public:
-  AtLeastOnceSink(kernel::Table table, kernel::Chain encode)
+  AtLeastOnceSink(kernel::Table table, kernel::FilterProjectChain encode)
       : table_(std::move(table)), encode_(std::move(encode)) {}
 
   Status push(size_t, Batch& batch) override {
@@ -432,7 +433,7 @@ class AtLeastOnceSink final : public Sink {
   }
 
   const kernel::Table table_;
-  const kernel::Chain encode_;
+  const kernel::FilterProjectChain encode_;
   rd_kafka_resp_err_t error_ = RD_KAFKA_RESP_ERR_NO_ERROR;  // the first delivery error
   Client producer_;                                         // null until the first row
   Topic topic_;

@@ -37,12 +37,12 @@ constexpr uint32_t kIdleSeconds = 5;
 constexpr int64_t kNever = -1;
 
 // A batch of messages from librdkafka, which are released on destruction.
-class Messages {
+class MessageBatch {
  public:
-  Messages() : all_(kernel::kBatchRowsMax) {}
-  Messages(const Messages&) = delete;
-  Messages& operator=(const Messages&) = delete;
-  ~Messages() {
+  MessageBatch() : all_(kernel::kBatchRowsMax) {}
+  MessageBatch(const MessageBatch&) = delete;
+  MessageBatch& operator=(const MessageBatch&) = delete;
+  ~MessageBatch() {
     for (const rd_kafka_message_t* message : messages()) {
       rd_kafka_message_destroy(const_cast<rd_kafka_message_t*>(message));
     }
@@ -92,8 +92,7 @@ Message message_of(const rd_kafka_message_t& source) {
   return message;
 }
 
-// Progress: how far a partition was read.
-struct Progress {
+struct PartitionProgress {
   int64_t next = RD_KAFKA_OFFSET_BEGINNING;  // the offset of the next message
   int64_t stop = kNever;                     // the offset at which reading stops
   Time time = kernel::kBeginOfTime;          // the latest watermark
@@ -137,7 +136,7 @@ class KafkaSource final : public Source {
     return found;
   }
 
-  Result<bool> read(const kernel::Visit& visit) override {
+  Result<bool> read(const kernel::BatchVisitor& visit) override {
     RETURN_IF_ERROR(start());
     if (Clock::now() >= next_discovery_at_) {
       // Transient errors are ignored, since discovery runs again later.
@@ -152,7 +151,7 @@ class KafkaSource final : public Source {
                                    [](const auto& one) { return one.second.is_over(); })) {
       return false;
     }
-    Messages messages;
+    MessageBatch messages;
     messages.read(queue_.get());
     for (auto rest = messages.messages(); !rest.empty();) {
       const auto taken = consume_messages(rest, visit);
@@ -162,7 +161,7 @@ class KafkaSource final : public Source {
     return true;
   }
 
-  bool divide(const Share& share) override {
+  bool divide(const ReaderShare& share) override {
     share_ = share;
     std::erase_if(partitions_, [this](const auto& one) { return !is_ours(one.first); });
     return true;
@@ -255,7 +254,7 @@ class KafkaSource final : public Source {
     }
     for (size_t left = reader.count(25); left > 0; --left) {
       const auto id = static_cast<int32_t>(reader.varint());
-      Progress partition;
+      PartitionProgress partition;
       partition.next = static_cast<int64_t>(reader.u64());
       partition.stop = static_cast<int64_t>(reader.u64());
       partition.time = static_cast<Time>(reader.u64());
@@ -275,7 +274,7 @@ class KafkaSource final : public Source {
   }
   // Returns the number of unread messages in a partition. It uses the end offset that the broker
   // reported with the last fetch, and so makes no request.
-  [[nodiscard]] uint64_t lag_of(int32_t id, const Progress& partition) const {
+  [[nodiscard]] uint64_t lag_of(int32_t id, const PartitionProgress& partition) const {
     int64_t first = 0;
     int64_t end = 0;
     const bool is_known =
@@ -289,7 +288,7 @@ class KafkaSource final : public Source {
   // Returns true if the partition is idle, and so should no longer hold back the watermark. A
   // partition is idle if no message has arrived for the duration idle_ although the brokers were
   // reachable.
-  [[nodiscard]] bool is_silent(const Progress& partition) const {
+  [[nodiscard]] bool is_silent(const PartitionProgress& partition) const {
     return partition.is_at_end && answered_at_ - std::max(partition.since, failed_at_) > idle_;
   }
 
@@ -308,7 +307,7 @@ class KafkaSource final : public Source {
     return Status::success();
   }
 
-  Status consume(int32_t id, const Progress& partition) {
+  Status consume(int32_t id, const PartitionProgress& partition) {
     if (rd_kafka_consume_start_queue(topic_.get(), id, partition.next, queue_.get()) != 0) {
       return last_failure();
     }
@@ -334,8 +333,8 @@ class KafkaSource final : public Source {
                      "no broker of " + option(table_, "brokers") + " responds (" +
                          rd_kafka_err2str(error) + ")");
     }
-    const std::unique_ptr<const rd_kafka_metadata_t, Destroy<rd_kafka_metadata_destroy>> metadata(
-        found);
+    const std::unique_ptr<const rd_kafka_metadata_t, HandleDeleter<rd_kafka_metadata_destroy>>
+        metadata(found);
     const rd_kafka_metadata_topic_t& topic = metadata->topics[0];
     if (topic.err != RD_KAFKA_RESP_ERR_NO_ERROR) {
       is_missing_ = is_missing_ || topic.err == RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART;
@@ -348,7 +347,7 @@ class KafkaSource final : public Source {
       if (partitions_.contains(id) || !is_ours(id) || (decoder_ && is_bounded_)) {
         continue;
       }
-      Progress partition;
+      PartitionProgress partition;
       if (decoder_) {
         RETURN_IF_ERROR(consume(id, partition));
       } else {
@@ -360,7 +359,7 @@ class KafkaSource final : public Source {
   }
 
   // Sets the start and stop offsets of a partition that is not in any checkpoint.
-  Status place(int32_t id, Progress& partition, bool from_end) const {
+  Status place(int32_t id, PartitionProgress& partition, bool from_end) const {
     const auto first = offset_of(id, RD_KAFKA_OFFSET_BEGINNING, kTimeoutMillis);
     RETURN_IF_ERROR(first);
     const auto end = offset_of(id, RD_KAFKA_OFFSET_END, kTimeoutMillis);
@@ -418,9 +417,9 @@ class KafkaSource final : public Source {
   // Decodes the leading run of consecutive messages from one partition. Returns how many messages
   // it consumed.
   Result<size_t> consume_messages(std::span<const rd_kafka_message_t* const> messages,
-                                  const kernel::Visit& visit) {
+                                  const kernel::BatchVisitor& visit) {
     const rd_kafka_message_t& first = *messages.front();
-    Progress& partition = partitions_.at(first.partition);
+    PartitionProgress& partition = partitions_.at(first.partition);
     if (first.err != RD_KAFKA_RESP_ERR_NO_ERROR) {
       RETURN_IF_ERROR(on_error(first, partition));
       return 1;
@@ -461,7 +460,7 @@ class KafkaSource final : public Source {
     return lines_.size();
   }
 
-  Status on_error(const rd_kafka_message_t& message, Progress& partition) const {
+  Status on_error(const rd_kafka_message_t& message, PartitionProgress& partition) const {
     switch (message.err) {
       case RD_KAFKA_RESP_ERR__PARTITION_EOF:
         // Advance to the end offset, past any transaction markers that follow the last message.
@@ -483,9 +482,9 @@ class KafkaSource final : public Source {
   const Client client_;
   const Topic topic_;
   const Queue queue_;  // receives the messages of all partitions
-  Share share_;
+  ReaderShare share_;
   bool is_resumed_ = false;
-  std::map<int32_t, Progress> partitions_;
+  std::map<int32_t, PartitionProgress> partitions_;
   std::unique_ptr<Decoder> decoder_;  // null until the first read()
   std::vector<std::string_view> lines_;
   std::vector<Message> messages_;  // metadata for lines_

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// ToyBrokers: an in-process Kafka cluster for tests. It stores messages and offsets, but does not
+// MockBrokers: an in-process Kafka cluster for tests. It stores messages and offsets, but does not
 // roll back aborted transactions.
 #pragma once
 
@@ -13,16 +13,16 @@
 
 namespace quorate::stream::kafka {
 
-class ToyBrokers {
+class MockBrokers {
  public:
-  ToyBrokers() {
+  MockBrokers() {
     char why[512] = {};
     client_.reset(rd_kafka_new(RD_KAFKA_PRODUCER, rd_kafka_conf_new(), why, sizeof(why)));
     cluster_ = rd_kafka_mock_cluster_new(client_.get(), 1);
   }
-  ~ToyBrokers() { rd_kafka_mock_cluster_destroy(cluster_); }
-  ToyBrokers(const ToyBrokers&) = delete;
-  ToyBrokers& operator=(const ToyBrokers&) = delete;
+  ~MockBrokers() { rd_kafka_mock_cluster_destroy(cluster_); }
+  MockBrokers(const MockBrokers&) = delete;
+  MockBrokers& operator=(const MockBrokers&) = delete;
 
   [[nodiscard]] std::string address() const { return rd_kafka_mock_cluster_bootstraps(cluster_); }
   void create(const std::string& topic, int partitions) {

@@ -154,40 +154,41 @@ Batch NumberRows::batch(int64_t first, size_t rows) {
   return Batch(*chunk_);
 }
 
-Shape shape_of(const duckdb::LogicalType& type) {
-  Shape shape;
+JsonShape shape_of(const duckdb::LogicalType& type) {
+  JsonShape shape;
   switch (type.id()) {
     case duckdb::LogicalTypeId::STRUCT:
-      shape.kind = Shape::Kind::kObject;
+      shape.kind = JsonShape::Kind::kObject;
       for (const auto& [name, part] : duckdb::StructType::GetChildTypes(type)) {
         shape.names.push_back(name.GetIdentifierName());
         shape.parts.push_back(shape_of(part));
       }
       break;
     case duckdb::LogicalTypeId::LIST:
-      shape.kind = Shape::Kind::kList;
+      shape.kind = JsonShape::Kind::kList;
       shape.parts.push_back(shape_of(duckdb::ListType::GetChildType(type)));
       break;
     case duckdb::LogicalTypeId::ARRAY:
-      shape.kind = Shape::Kind::kList;
+      shape.kind = JsonShape::Kind::kList;
       shape.parts.push_back(shape_of(duckdb::ArrayType::GetChildType(type)));
       break;
     case duckdb::LogicalTypeId::MAP:
-      shape.kind = Shape::Kind::kMap;
+      shape.kind = JsonShape::Kind::kMap;
       shape.parts.push_back(shape_of(duckdb::MapType::ValueType(type)));
       break;
     case duckdb::LogicalTypeId::DECIMAL:
-      shape.exact = Shape::Exact::kNumber;
+      shape.exact = JsonShape::ExactCast::kNumber;
       shape.scale = duckdb::DecimalType::GetScale(type);
       break;
     case duckdb::LogicalTypeId::FLOAT:
-    case duckdb::LogicalTypeId::DOUBLE: shape.exact = Shape::Exact::kFloating; break;
-    case duckdb::LogicalTypeId::BOOLEAN: shape.exact = Shape::Exact::kBoolean; break;
-    case duckdb::LogicalTypeId::DATE: shape.exact = Shape::Exact::kDate; break;
+    case duckdb::LogicalTypeId::DOUBLE: shape.exact = JsonShape::ExactCast::kFloating; break;
+    case duckdb::LogicalTypeId::BOOLEAN: shape.exact = JsonShape::ExactCast::kBoolean; break;
+    case duckdb::LogicalTypeId::DATE: shape.exact = JsonShape::ExactCast::kDate; break;
     case duckdb::LogicalTypeId::VARCHAR:
-      shape.exact = type.IsJSONType() ? Shape::Exact::kNone : Shape::Exact::kText;
+      shape.exact = type.IsJSONType() ? JsonShape::ExactCast::kNone : JsonShape::ExactCast::kText;
       break;
-    default: shape.exact = type.IsIntegral() ? Shape::Exact::kNumber : Shape::Exact::kNone;
+    default:
+      shape.exact = type.IsIntegral() ? JsonShape::ExactCast::kNumber : JsonShape::ExactCast::kNone;
   }
   return shape;
 }

@@ -3,7 +3,7 @@
 // also has the builders with which sources fill batches.
 //
 // A batch is valid only during the call that receives it, because its producer reuses the memory
-// afterwards. An operator that needs the rows later must copy them into Rows or Groups.
+// afterwards. An operator that needs the rows later must copy them into Rows or GroupStates.
 #pragma once
 
 #include <cstdint>
@@ -104,8 +104,8 @@ class NumberRows {
   const std::unique_ptr<duckdb::DataChunk> chunk_;
 };
 
-// Shape: the nested structure that the values of a SQL type have in JSON.
-struct Shape {
+// The nested structure that the values of a SQL type have in JSON.
+struct JsonShape {
   enum class Kind : uint8_t {
     kValue,   // a number, a string, or any other type without named fields
     kObject,  // a STRUCT: parts[i] describes the field names[i]
@@ -113,15 +113,15 @@ struct Shape {
     kMap,     // a MAP: parts[0] describes its values; any key is allowed
   };
   // A cast to some types can silently change a value, such as 1.6 to 2, so their input needs an
-  // extra check. Exact selects that check. kNumber covers integers and decimals.
-  enum class Exact : uint8_t { kNone, kNumber, kFloating, kBoolean, kDate, kText };
+  // extra check. ExactCast selects that check. kNumber covers integers and decimals.
+  enum class ExactCast : uint8_t { kNone, kNumber, kFloating, kBoolean, kDate, kText };
   Kind kind = Kind::kValue;
-  Exact exact = Exact::kNone;
+  ExactCast exact = ExactCast::kNone;
   int scale = 0;  // for a number, the digits after the point
   std::vector<std::string> names;
-  std::vector<Shape> parts;
+  std::vector<JsonShape> parts;
 };
-[[nodiscard]] Shape shape_of(const duckdb::LogicalType& type);
+[[nodiscard]] JsonShape shape_of(const duckdb::LogicalType& type);
 
 // Calls `visit` with the rows [begin, end) of the batch.
 void slice(Batch& batch, size_t begin, size_t end, const std::function<void(Batch&)>& visit);

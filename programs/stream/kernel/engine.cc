@@ -251,7 +251,7 @@ Time option_length(const Table& table, const std::string& option, bool is_event_
 }  // namespace
 
 std::string with_computed(const Table& table, std::string from) {
-  for (const Computed& column : table.computed) {
+  for (const ComputedColumn& column : table.computed) {
     from = "(SELECT *, " + column.expression + " AS " +
            duckdb::SQLIdentifier::ToString(column.name) + " FROM " + from + ")";
   }
@@ -444,9 +444,9 @@ void check_target(const Table& target) {
 }
 
 // Returns true if a cast between these types may round a number.
-bool may_round(const duckdb::LogicalType& source, const Shape& target) {
-  const Shape own = shape_of(source);
-  return target.exact == Shape::Exact::kNumber &&
+bool may_round(const duckdb::LogicalType& source, const JsonShape& target) {
+  const JsonShape own = shape_of(source);
+  return target.exact == JsonShape::ExactCast::kNumber &&
          (source.IsFloating() || source.id() == duckdb::LogicalTypeId::VARCHAR ||
           own.scale > target.scale);
 }
@@ -533,10 +533,10 @@ struct Engine::Body {
   // stream.
   bool is_ordinary = false;
   std::function<bool(const Table&)> will_end = [](const Table&) { return false; };
-  Planner::Inherited inherited;      // what the last query's result inherits from its sources
-  std::set<std::string> live_views;  // the materialized views over unbounded tables
+  Planner::SourceProperties inherited;  // what the last query's result inherits from its sources
+  std::set<std::string> live_views;     // the materialized views over unbounded tables
   size_t macro_copies = 0;
-  Outside* outside = nullptr;
+  ExternalFunctions* outside = nullptr;
   bool only_checks = false;
   bool is_for_flink = false;
   // True once validation has reached a statement that can only be checked on the machine that will
@@ -607,7 +607,7 @@ duckdb::unique_ptr<duckdb::LogicalOperator> Engine::Body::plan(
 }
 
 // Finds `table` by name in DuckDB's catalogue, and fills in its id, its columns and the JSON
-// structure (Shape) of each column.
+// structure (JsonShape) of each column.
 const duckdb::CatalogEntry& Engine::Body::look_up(Table& table) {
   const duckdb::TableCatalogEntry* entry = nullptr;
   connection.context->RunFunctionInTransaction([&] {
@@ -654,7 +654,7 @@ void Engine::Body::read_query(duckdb::unique_ptr<duckdb::SQLStatement> parsed,
   }
   try {
     plan_query(parsed->Copy(), statement, live);
-  } catch (const Obstacle& obstacle) {
+  } catch (const NotStreamable& obstacle) {
     // The query cannot run incrementally. Plan it again as if all inputs were bounded, so that it
     // runs once when they end.
     statement.plan = {};
@@ -1079,7 +1079,7 @@ uint64_t Engine::memory_limit() const {
   return duckdb::BufferManager::GetBufferManager(*body_->connection.context).GetMaxMemory();
 }
 
-Status Engine::connect(Outside& outside) {
+Status Engine::connect(ExternalFunctions& outside) {
   body_->outside = &outside;
   return guarded([&] { add_lookups(body_->connection, outside); });
 }
@@ -1195,8 +1195,9 @@ std::shared_ptr<Query> Engine::Body::make_query(const duckdb::vector<duckdb::Log
   return plan_connector(named, sql).back().query;
 }
 
-Result<Chain> Engine::compile(const std::vector<Column>& columns, const std::string& sql) {
-  std::vector<std::shared_ptr<Map>> maps;
+Result<FilterProjectChain> Engine::compile(const std::vector<Column>& columns,
+                                           const std::string& sql) {
+  std::vector<std::shared_ptr<FilterProject>> maps;
   RETURN_IF_ERROR(guarded([&] {
     for (const Node& node : body_->plan_connector(columns, sql)) {
       if (node.kind == Node::Kind::kMap) {
@@ -1206,7 +1207,7 @@ Result<Chain> Engine::compile(const std::vector<Column>& columns, const std::str
       }
     }
   }));
-  return Chain(std::move(maps));
+  return FilterProjectChain(std::move(maps));
 }
 
 std::string show_error(std::string_view message, std::string_view name, std::string_view script,

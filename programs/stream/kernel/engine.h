@@ -23,7 +23,7 @@ namespace quorate::stream::kernel {
 // queries cannot refer to it. The result of an updating query has such a column too.
 inline constexpr const char* kDeleted = "_deleted";
 
-struct Computed {
+struct ComputedColumn {
   std::string name;
   std::string expression;  // may use input columns, earlier computed columns and message metadata
 };
@@ -32,7 +32,7 @@ struct Computed {
 struct Table {
   std::string name;
   std::vector<Column> columns;
-  std::vector<Shape> shapes;  // one per column
+  std::vector<JsonShape> shapes;  // one per column
   std::map<std::string, std::string> options;
   std::string event_time;  // the column that the option `watermark` names
   Time keep = 0;           // option `keep`: how long a join retains a row; 0: forever
@@ -55,7 +55,7 @@ struct Table {
   bool is_changing = false;
   std::vector<std::string> key;  // the columns of the PRIMARY KEY
 
-  std::vector<Computed> computed;
+  std::vector<ComputedColumn> computed;
   std::vector<std::string> inputs;  // the columns that the expressions in `computed` use
   std::vector<Column> message;      // the message metadata that those expressions use, such as _key
   // The column declared AS (_arrival), which holds the time when a row was read. It is not listed
@@ -133,7 +133,7 @@ class Engine {
   [[nodiscard]] bool has_stopped_checking() const;
   // Enables Python functions and get_key(). Call it before read(). `outside` must outlive all
   // queries that this engine compiles.
-  [[nodiscard]] Status connect(Outside& outside);
+  [[nodiscard]] Status connect(ExternalFunctions& outside);
   // Limits the total state of all queries. A query that exceeds the limit fails.
   [[nodiscard]] Status limit_memory(uint64_t bytes);
 
@@ -156,7 +156,8 @@ class Engine {
 
   // Compiles a row-by-row query, which connectors use to decode and encode rows. `sql` must select
   // from the temporary table `edge`, which has the given columns.
-  [[nodiscard]] Result<Chain> compile(const std::vector<Column>& columns, const std::string& sql);
+  [[nodiscard]] Result<FilterProjectChain> compile(const std::vector<Column>& columns,
+                                                   const std::string& sql);
 
  private:
   struct Body;

@@ -102,9 +102,9 @@ FlinkFields keys_in(FlinkRelation& rows, const FlinkExpressions& expressions) {
   return fields_at(rows, indexes);
 }
 
-std::vector<FlinkRelation::Order> orders_in(
+std::vector<FlinkRelation::SortField> orders_in(
     FlinkRelation& rows, const duckdb::vector<duckdb::BoundOrderByNode>& orders) {
-  std::vector<FlinkRelation::Order> result;
+  std::vector<FlinkRelation::SortField> result;
   for (const duckdb::BoundOrderByNode& order : orders) {
     result.push_back({key_in(rows, *order.expression), order.type == duckdb::OrderType::DESCENDING,
                       order.null_order == duckdb::OrderByNullType::NULLS_FIRST});
@@ -155,7 +155,7 @@ struct FlinkAggregate {
 };
 
 // FILTER is emulated by passing NULL for the rejected rows, because these aggregates ignore NULL.
-FlinkRelation::Call call_in(FlinkRelation& rows, const FlinkAggregate& call) {
+FlinkRelation::FunctionCall call_in(FlinkRelation& rows, const FlinkAggregate& call) {
   static const std::map<std::string, std::string> kFunctions = {
       {"count_star", "COUNT("}, {"count", "COUNT("}, {"sum", "SUM("},      {"avg", "AVG("},
       {"min", "MIN("},          {"max", "MAX("},     {"bool_and", "MIN("}, {"bool_or", "MAX("}};
@@ -192,8 +192,8 @@ FlinkRelation::Call call_in(FlinkRelation& rows, const FlinkAggregate& call) {
 }
 
 // Translates string_agg(). ORDER BY is not supported, so values are concatenated in any order.
-FlinkRelation::Call concatenation_in(FlinkRelation& rows,
-                                     const duckdb::BoundAggregateExpression& call) {
+FlinkRelation::FunctionCall concatenation_in(FlinkRelation& rows,
+                                             const duckdb::BoundAggregateExpression& call) {
   const FlinkExpressions& arguments = call.GetChildren();
   const auto* const separator =
       arguments.size() == 2 &&
@@ -254,9 +254,9 @@ void join_groups(FlinkRelation& rows, const FlinkFields& keys, FlinkRelation gro
 // dense rank, and counting the rows with earlier values gives the rank. Rows whose rank is above
 // `rank_max` may be dropped.
 void add_rank(FlinkRelation& rows, const FlinkFields& partitions,
-              std::vector<FlinkRelation::Order> orders, int64_t rank_max, bool is_dense) {
+              std::vector<FlinkRelation::SortField> orders, int64_t rank_max, bool is_dense) {
   FlinkFields keys = partitions;
-  for (const FlinkRelation::Order& order : orders) {
+  for (const FlinkRelation::SortField& order : orders) {
     keys.push_back(order.field);
   }
   FlinkRelation values = rows;
@@ -334,7 +334,7 @@ class FlinkOver {
     return !orders_.empty() && !orders_[0].is_descending && !orders_[0].field.rowtime.empty();
   }
 
-  std::string over(const FlinkRelation::Call& call,
+  std::string over(const FlinkRelation::FunctionCall& call,
                    const std::string& frame = "ROWS UNBOUNDED PRECEDING") {
     rows_.over({call}, partitions_, orders_[0].field, frame);
     return rows_.fields.back().name;
@@ -358,7 +358,7 @@ class FlinkOver {
       return;
     }
     std::string is_peer = "TRUE";
-    for (const FlinkRelation::Order& order : orders_) {
+    for (const FlinkRelation::SortField& order : orders_) {
       is_peer += " AND " + earlier(order.field, 1) + " = " + boxed(order.field);
     }
     const bool is_dense = type == duckdb::ExpressionType::WINDOW_RANK_DENSE;
@@ -412,7 +412,7 @@ class FlinkOver {
 
   void add_aggregate() {
     using enum duckdb::WindowBoundary;
-    FlinkRelation::Call call =
+    FlinkRelation::FunctionCall call =
         call_in(rows_, {call_.AggregateFunction()->GetName().GetIdentifierName(),
                         call_.GetChildren(), call_.Filter().get(), call_.GetReturnType(), false,
                         call_.WindowStart() != UNBOUNDED_PRECEDING});
@@ -445,7 +445,7 @@ class FlinkOver {
   FlinkRelation& rows_;
   const duckdb::BoundWindowExpression& call_;
   const FlinkFields partitions_;
-  std::vector<FlinkRelation::Order> orders_;
+  std::vector<FlinkRelation::SortField> orders_;
 };
 
 // FlinkTable: the precomputed result of a subplan that reads no stream. The `name` of each field
@@ -724,7 +724,7 @@ FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& clause) {
   if (!clause.grouping_functions.empty()) {
     refuse_for_flink("grouping()");
   }
-  std::vector<FlinkRelation::Call> calls;
+  std::vector<FlinkRelation::FunctionCall> calls;
   for (const auto& expression : clause.expressions) {
     const auto& call = expression->Cast<duckdb::BoundAggregateExpression>();
     const std::string name = call.Function().GetName().GetIdentifierName();
@@ -764,7 +764,8 @@ FlinkRelation FlinkPlanner::aggregate(duckdb::LogicalAggregate& clause) {
   } else {
     rows = FlinkRelation::unite(std::move(sets));
   }
-  if (std::ranges::count(calls, std::string("LISTAGG("), &FlinkRelation::Call::function) > 0) {
+  if (std::ranges::count(calls, std::string("LISTAGG("), &FlinkRelation::FunctionCall::function) >
+      0) {
     rows.note_arbitrary("string_agg() over " + sources_of(clause));
   }
   return rows;
@@ -1016,7 +1017,7 @@ void join_existing(duckdb::JoinType type, FlinkRelation& left, FlinkRelation rig
   }
   std::vector<size_t> indexes;
   bool is_timed = false;
-  for (FlinkRelation::Equality& key : join.keys) {
+  for (FlinkRelation::JoinKey& key : join.keys) {
     is_timed |= !left.fields[key.left].rowtime.empty() && !right.fields[key.right].rowtime.empty();
     indexes.push_back(std::exchange(key.right, indexes.size()));
   }
@@ -1037,7 +1038,7 @@ void join_existing(duckdb::JoinType type, FlinkRelation& left, FlinkRelation rig
 // Appends a field with the value of `x IN (subquery)`. As SQL requires, the value is NULL instead
 // of false if x is NULL or the subquery contains a NULL. For an empty subquery, it is always false.
 void join_membership(FlinkRelation& left, FlinkRelation right, const FlinkRelation::Join& join) {
-  const FlinkRelation::Equality key = join.keys.front();
+  const FlinkRelation::JoinKey key = join.keys.front();
   right.flush();
   FlinkRelation nulls = right;
   const FlinkField is_null = nulls.add(right.fields[key.right].name + " IS NULL", "BOOLEAN");
@@ -1272,7 +1273,7 @@ FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& clause) {
     (void)right.add("CAST(NULL AS " + field.type + ")", field.type);
   }
   right.fields[time] = times[1];
-  for (const FlinkRelation::Equality& key : join.keys) {
+  for (const FlinkRelation::JoinKey& key : join.keys) {
     left.fields.push_back(before[0][key.left]);
     right.fields.push_back(before[1][key.right]);
     right.filter(key.matches_null ? "TRUE" : right.fields.back().name + " IS NOT NULL");
@@ -1287,8 +1288,8 @@ FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& clause) {
   const FlinkFields all = rows.fields;
   const auto boxes = all.end() - 1 - std::ssize(columns);
   const FlinkFields keys(boxes - std::ssize(join.keys), boxes);
-  std::vector<FlinkRelation::Call> calls;
-  std::vector<FlinkRelation::Order> orders = {{all[time]}, {all.back(), is_strict}};
+  std::vector<FlinkRelation::FunctionCall> calls;
+  std::vector<FlinkRelation::SortField> orders = {{all[time]}, {all.back(), is_strict}};
   for (auto box = boxes; box + 1 != all.end(); ++box) {
     calls.push_back({"LAST_VALUE(", *box, "STRING"});
     // Flink may compute this join twice if the query uses its result twice. Break ties by value, so
@@ -1347,7 +1348,7 @@ FlinkRelation FlinkPlanner::join(duckdb::LogicalOperator& clause) {
   FlinkRelation::Join conditions = conditions_of(clause, left, right);
   const ptrdiff_t with_keys = std::ssize(left.fields);
   if (asks_existence(type)) {
-    if (!is_mark || std::ranges::all_of(conditions.keys, &FlinkRelation::Equality::matches_null)) {
+    if (!is_mark || std::ranges::all_of(conditions.keys, &FlinkRelation::JoinKey::matches_null)) {
       join_existing(type, left, std::move(right), std::move(conditions));
     } else if (conditions.keys.size() == 1 && !is_correlated) {
       join_membership(left, std::move(right), conditions);

@@ -44,7 +44,7 @@ std::string partition_by(const std::string& list) {
 
 // Returns the SQL for an aggregate call. AVG is written as SUM / COUNT, because Flink's AVG rounds
 // the result to the type of its argument.
-std::string flink_result(const FlinkRelation::Call& call, const std::string& window = "") {
+std::string flink_result(const FlinkRelation::FunctionCall& call, const std::string& window = "") {
   const std::string text = call.function + call.argument.name + call.rest + ")" + window;
   if (text.starts_with("AVG")) {
     return "CAST(SUM" + text.substr(3) + " AS DOUBLE) / COUNT" + text.substr(3);
@@ -192,10 +192,10 @@ bool FlinkRelation::is_by_window(const FlinkFields& keys) const {
 
 // In SQL, an aggregate without GROUP BY returns a row even for empty input, but Flink emits nothing
 // until a row arrives. So this adds one input row of NULLs, which the aggregates ignore.
-void FlinkRelation::add_neutral_row(const std::vector<Call>& calls) {
+void FlinkRelation::add_neutral_row(const std::vector<FunctionCall>& calls) {
   std::string names;
   std::string nulls;
-  for (const Call& call : calls) {
+  for (const FunctionCall& call : calls) {
     add_item(names, call.argument.name);
     add_item(nulls, "CAST(NULL AS " + call.argument.type + ")");
   }
@@ -203,7 +203,7 @@ void FlinkRelation::add_neutral_row(const std::vector<Call>& calls) {
   scope_->query.has_lasting_state = true;
 }
 
-void FlinkRelation::group(const FlinkFields& keys, const std::vector<Call>& calls) {
+void FlinkRelation::group(const FlinkFields& keys, const std::vector<FunctionCall>& calls) {
   const bool is_final = is_by_window(keys);
   std::string groups = flink_list(keys, is_final);
   if (is_final) {
@@ -214,7 +214,7 @@ void FlinkRelation::group(const FlinkFields& keys, const std::vector<Call>& call
   }
   std::string list = groups;
   fields = keys;
-  for (const Call& call : calls) {
+  for (const FunctionCall& call : calls) {
     // Flink computes windows by merging partial aggregates, which it cannot do for SUM(DISTINCT) or
     // AVG(DISTINCT).
     if (is_final && (call.function == "SUM(DISTINCT " || call.function == "AVG(DISTINCT ")) {
@@ -279,14 +279,14 @@ void FlinkRelation::keep_first(const std::string& partitions, const std::string&
   scope_->query.has_lasting_state |= partitions.empty();
 }
 
-void FlinkRelation::top(const FlinkFields& partitions, const std::vector<Order>& orders,
+void FlinkRelation::top(const FlinkFields& partitions, const std::vector<SortField>& orders,
                         int64_t count) {
   forget_session();
   const bool is_final = is_by_window(partitions);
   std::string keys = flink_list(partitions, is_final);
   add_item(keys, is_final ? window_->begin + ", " + window_->end : "");
   std::string order;
-  for (const Order& one : orders) {
+  for (const SortField& one : orders) {
     add_item(order, one.field.name + (one.is_descending ? " DESC" : "") +
                         (one.has_nulls_first ? " NULLS FIRST" : " NULLS LAST"));
   }
@@ -311,7 +311,7 @@ void FlinkRelation::top(const FlinkFields& partitions, const std::vector<Order>&
 
 // Sorting uses MATCH_RECOGNIZE, with a pattern that matches every row. It is the only Flink clause
 // that can sort a partition by further keys after the event time.
-void FlinkRelation::sort(const FlinkFields& partitions, const std::vector<Order>& orders) {
+void FlinkRelation::sort(const FlinkFields& partitions, const std::vector<SortField>& orders) {
   const std::string& rowtime = orders.front().field.rowtime;
   forget_window();
   flush();
@@ -325,7 +325,7 @@ void FlinkRelation::sort(const FlinkFields& partitions, const std::vector<Order>
   }
   const size_t count = fields.size();
   std::string order = rowtime;
-  for (const Order& one : orders) {
+  for (const SortField& one : orders) {
     const std::string test = one.has_nulls_first ? " IS NOT NULL" : " IS NULL";
     add_item(order, add(one.field.name + test, "BOOLEAN").name);
     add_item(order, one.field.name + (one.is_descending ? " DESC" : ""));
@@ -347,7 +347,7 @@ void FlinkRelation::require_millis(const FlinkField& time) {
          ">= 0");
 }
 
-void FlinkRelation::over(const std::vector<Call>& calls, const FlinkFields& partitions,
+void FlinkRelation::over(const std::vector<FunctionCall>& calls, const FlinkFields& partitions,
                          const FlinkField& time, const std::string& frame) {
   const std::string window = " OVER (" + partition_by(flink_list(partitions)) + " ORDER BY " +
                              time.rowtime + " " + frame + ")";
@@ -360,7 +360,7 @@ void FlinkRelation::over(const std::vector<Call>& calls, const FlinkFields& part
       field.rowtime = "";
     }
   }
-  for (const Call& call : calls) {
+  for (const FunctionCall& call : calls) {
     (void)add(flink_result(call, window), call.type);
   }
   flush();
@@ -414,7 +414,7 @@ void FlinkRelation::join(FlinkRelation right, Join join) {
   merge_arbitrary(right);
   const bool are_final = !is_updating_ && !right.is_updating_;
   bool by_window = false;
-  for (const Equality& key : join.keys) {
+  for (const JoinKey& key : join.keys) {
     const FlinkField& first = fields[key.left];
     const FlinkField& second = right.fields[key.right];
     by_window |= first.is_bound() && first.role == second.role && window_->is_like(*right.window_);
@@ -467,7 +467,7 @@ void FlinkRelation::join_rows(FlinkRelation& right, const Join& join, bool is_by
     on = window_->begin + " = " + right.window_->begin + " AND " + window_->end + " = " +
          right.window_->end;
   }
-  for (const Equality& key : join.keys) {
+  for (const JoinKey& key : join.keys) {
     on += " AND " + fields[key.left].name + (key.matches_null ? " IS NOT DISTINCT FROM " : " = ") +
           right.fields[key.right].name;
   }

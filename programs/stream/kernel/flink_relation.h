@@ -47,13 +47,13 @@ struct FlinkScope {
 
 class FlinkRelation {
  public:
-  struct Call {
+  struct FunctionCall {
     std::string function;  // the text before the argument, such as "SUM(DISTINCT "
     FlinkField argument;
     std::string type;
     std::string rest = {};  // the text after the argument
   };
-  struct Order {
+  struct SortField {
     FlinkField field;
     bool is_descending = false;
     bool has_nulls_first = false;
@@ -66,14 +66,14 @@ class FlinkRelation {
     Time lower = kBeginOfTime;
     Time upper = kEndOfTime;
   };
-  struct Equality {
+  struct JoinKey {
     size_t left = 0;
     size_t right = 0;
     bool matches_null = false;
   };
   struct Join {
     std::string type = "INNER";  // or LEFT, RIGHT, FULL
-    std::vector<Equality> keys = {};
+    std::vector<JoinKey> keys = {};
     std::optional<Interval> interval = {};
     // True for a helper join that the user did not write. Such a join ignores the table option
     // `keep`, which limits how long a join retains rows.
@@ -103,24 +103,24 @@ class FlinkRelation {
   // operation on session windows: aggregating whole sessions. Call this before any other operation.
   void forget_session();
   // Applies a GROUP BY. Afterwards, the fields are the keys followed by the results of the calls.
-  void group(const FlinkFields& keys, const std::vector<Call>& calls);
+  void group(const FlinkFields& keys, const std::vector<FunctionCall>& calls);
   // Removes duplicates. With `may_wait`, a row may be held back until the watermark has passed it.
   void distinct(bool may_wait = false);
   // Keeps only the first row to arrive for each key. REQUIRES: !is_updating().
   void keep_any(const FlinkFields& keys);
   // Keeps the first rows of each partition, and appends their row number.
-  void top(const FlinkFields& partitions, const std::vector<Order>& orders, int64_t count);
+  void top(const FlinkFields& partitions, const std::vector<SortField>& orders, int64_t count);
   // Sorts each partition by `orders`, which determines how over() orders rows with equal event
   // times. REQUIRES: the first sort key is ascending, and its field is derived from an event time
   // column (FlinkField::rowtime).
-  void sort(const FlinkFields& partitions, const std::vector<Order>& orders);
+  void sort(const FlinkFields& partitions, const std::vector<SortField>& orders);
   // Adds a runtime check that fails the job unless `time` is a whole number of milliseconds, which
   // is the precision of event time in Flink.
   void require_millis(const FlinkField& time);
   // Appends the results of window functions (OVER), ordered by the event time column from which
   // `time` is derived.
-  void over(const std::vector<Call>& calls, const FlinkFields& partitions, const FlinkField& time,
-            const std::string& frame);
+  void over(const std::vector<FunctionCall>& calls, const FlinkFields& partitions,
+            const FlinkField& time, const std::string& frame);
   void limit(uint64_t count, uint64_t offset);
   // Records that the result of `step` depends on the order in which rows arrive, as for a LIMIT
   // without ORDER BY. If a query uses that result twice, Flink may compute it twice and get
@@ -160,7 +160,7 @@ class FlinkRelation {
   void forget_window();
   void forget_rowtimes();
   void merge_arbitrary(const FlinkRelation& other);
-  void add_neutral_row(const std::vector<Call>& calls);
+  void add_neutral_row(const std::vector<FunctionCall>& calls);
   void keep_first(const std::string& partitions, const std::string& order, int64_t count);
   [[nodiscard]] std::optional<Interval> retention(const FlinkRelation& right) const;
   void join_rows(FlinkRelation& right, const Join& join, bool is_by_window);

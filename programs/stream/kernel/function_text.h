@@ -37,9 +37,9 @@ void mark_temporal_joins(std::string& script);
 
 // Makes a Python function callable from SQL. Its calls are passed to `outside`, which must outlive
 // the database.
-void create_function(duckdb::Connection& connection, FunctionText text, Outside& outside);
+void create_function(duckdb::Connection& connection, FunctionText text, ExternalFunctions& outside);
 // Registers the SQL function get_key(name), which reads a key of the cluster through `outside`.
-void add_lookups(duckdb::Connection& connection, Outside& outside);
+void add_lookups(duckdb::Connection& connection, ExternalFunctions& outside);
 // Returns true for a call that DuckDB does not evaluate itself: a Python function or get_key().
 [[nodiscard]] bool runs_outside(const duckdb::BoundFunctionExpression& call);
 

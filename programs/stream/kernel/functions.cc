@@ -16,7 +16,7 @@ namespace {
 
 using Positions = std::vector<duckdb::idx_t>;  // row indexes in a DuckDB vector
 
-struct OutsideMark final : duckdb::ScalarFunctionInfo {};
+struct ExternalFunctionTag final : duckdb::ScalarFunctionInfo {};
 
 Positions first_positions(size_t count) {
   Positions positions(count);
@@ -208,7 +208,8 @@ class ColumnReader {
   std::string_view rest_;
 };
 
-void call_python(const Outside::Call& call, duckdb::DataChunk& input, duckdb::Vector& result) {
+void call_python(const ExternalFunctions::Call& call, duckdb::DataChunk& input,
+                 duckdb::Vector& result) {
   const Positions rows = first_positions(input.size());
   std::string arguments;
   Writer(arguments).u32(static_cast<uint32_t>(rows.size()));
@@ -222,7 +223,7 @@ void call_python(const Outside::Call& call, duckdb::DataChunk& input, duckdb::Ve
 
 // Implements the SQL function get_key(), which looks up a key in the cluster. For a batch of rows,
 // it sends one request per keyspace, without duplicate keys.
-void get_keys(Outside& outside, duckdb::DataChunk& input, duckdb::Vector& result) {
+void get_keys(ExternalFunctions& outside, duckdb::DataChunk& input, duckdb::Vector& result) {
   std::map<std::string, std::map<std::string, Positions>> wanted;
   for (duckdb::idx_t row = 0; row < input.size(); ++row) {
     const duckdb::Value key = input.GetValue(0, row);
@@ -239,7 +240,7 @@ void get_keys(Outside& outside, duckdb::DataChunk& input, duckdb::Vector& result
     for (const auto& [key, rows] : rows_by_key) {
       keys.push_back(key);
     }
-    const Outside::Values values = value_or_throw(outside.look_up(keyspace, keys));
+    const ExternalFunctions::Values values = value_or_throw(outside.look_up(keyspace, keys));
     for (size_t i = 0; i < keys.size(); ++i) {
       const auto text = duckdb::StringVector::AddString(result, values[i].value_or(""));
       for (const auto row : rows_by_key.at(keys[i])) {
@@ -256,7 +257,7 @@ void add_outside(duckdb::Connection& connection, duckdb::ScalarFunction function
   function.SetVolatile();
   function.SetFallible();
   function.SetNullHandling(duckdb::FunctionNullHandling::SPECIAL_HANDLING);
-  function.SetExtraFunctionInfo(duckdb::make_shared_ptr<OutsideMark>());
+  function.SetExtraFunctionInfo(duckdb::make_shared_ptr<ExternalFunctionTag>());
   duckdb::CreateScalarFunctionInfo info(std::move(function));
   connection.context->RegisterFunction(info);
 }
@@ -268,7 +269,7 @@ duckdb::LogicalType type_named(duckdb::ClientContext& context, const std::string
   return type;
 }
 
-void add_python(duckdb::Connection& connection, FunctionText& text, Outside& outside) {
+void add_python(duckdb::Connection& connection, FunctionText& text, ExternalFunctions& outside) {
   duckdb::ClientContext& context = *connection.context;
   const duckdb::Identifier name(text.function.name);
   context.RunFunctionInTransaction([&] {
@@ -298,7 +299,8 @@ void add_python(duckdb::Connection& connection, FunctionText& text, Outside& out
 
 }  // namespace
 
-void create_function(duckdb::Connection& connection, FunctionText text, Outside& outside) {
+void create_function(duckdb::Connection& connection, FunctionText text,
+                     ExternalFunctions& outside) {
   try {
     add_python(connection, text, outside);
   } catch (const std::exception& error) {
@@ -308,7 +310,7 @@ void create_function(duckdb::Connection& connection, FunctionText text, Outside&
   }
 }
 
-void add_lookups(duckdb::Connection& connection, Outside& outside) {
+void add_lookups(duckdb::Connection& connection, ExternalFunctions& outside) {
   for (const size_t parameters : {1, 2}) {
     add_outside(
         connection,
@@ -322,7 +324,8 @@ void add_lookups(duckdb::Connection& connection, Outside& outside) {
 
 bool runs_outside(const duckdb::BoundFunctionExpression& call) {
   return call.Function().HasExtraFunctionInfo() &&
-         dynamic_cast<const OutsideMark*>(&call.Function().GetExtraFunctionInfo()) != nullptr;
+         dynamic_cast<const ExternalFunctionTag*>(&call.Function().GetExtraFunctionInfo()) !=
+             nullptr;
 }
 
 }  // namespace quorate::stream::kernel

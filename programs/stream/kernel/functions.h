@@ -36,14 +36,14 @@ struct PythonFunction {
   size_t line = 0;     // line of the script on which `source` begins
 };
 
-// Outside: evaluates the SQL functions that run outside DuckDB: Python functions and the key-value
+// Evaluates the SQL functions that run outside DuckDB: Python functions and the key-value
 // lookup get_key(). Its methods are called on the query's thread, and an error fails the query.
-class Outside {
+class ExternalFunctions {
  public:
   using Call = std::function<Result<std::string>(std::string_view arguments)>;
   using Values = std::vector<std::optional<std::string>>;
 
-  virtual ~Outside() = default;
+  virtual ~ExternalFunctions() = default;
   [[nodiscard]] virtual Result<Call> define(const PythonFunction& function) = 0;
   // Returns the UTF-8 value of each key, or nullopt if the key does not exist. An empty `keyspace`
   // selects the default keyspace.

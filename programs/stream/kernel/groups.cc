@@ -84,7 +84,7 @@ std::unique_ptr<StateTable> main_table(const Aggregation& aggregation) {
                                       aggregation.keys.size(), aggregation.arguments, functions);
 }
 
-Status visit_results(const Aggregation& aggregation, StateTable& table, const Visit& visit) {
+Status visit_results(const Aggregation& aggregation, StateTable& table, const BatchVisitor& visit) {
   Status result;
   const auto rows = chunk_of(result_types(aggregation));
   table.scan(aggregation.results, [&](DataChunk& keys, DataChunk& values) {
@@ -103,7 +103,7 @@ Status visit_results(const Aggregation& aggregation, StateTable& table, const Vi
   return result;
 }
 
-Status visit_states(StateTable& table, const Visit& visit) {
+Status visit_states(StateTable& table, const BatchVisitor& visit) {
   for (const auto& rows : table.exported()) {
     for (DataChunk& chunk : rows->Chunks()) {
       Batch batch(chunk);
@@ -153,21 +153,21 @@ Rows results_of(const Aggregation& aggregation) {
                                        aggregation.context, result_types(aggregation)));
 }
 
-// Changes: the groups that were updated between two checkpoints, waiting to be serialized.
-struct Groups::Changes {
+// ChangedGroups: the groups that were updated between two checkpoints, waiting to be serialized.
+struct GroupStates::ChangedGroups {
   Tables tables;
-  Scope scope = Scope::kNothing;  // what the snapshot must contain
+  SnapshotScope scope = SnapshotScope::kNothing;  // what the snapshot must contain
   bool is_first = false;
   std::string bytes = {};  // the serialized snapshot, set by merge_changes()
 };
 
-struct Groups::Saved {
-  Saved(Tables empty, bool are_shared) : is_shared(are_shared), tables(std::move(empty)) {}
+struct GroupStates::SavedGroups {
+  SavedGroups(Tables empty, bool are_shared) : is_shared(are_shared), tables(std::move(empty)) {}
 
   const bool is_shared;
   std::mutex mutex;  // guards all below
   Tables tables;
-  std::vector<std::shared_ptr<Changes>> changes = {};  // not yet merged into `tables`
+  std::vector<std::shared_ptr<ChangedGroups>> changes = {};  // not yet merged into `tables`
 
   // Each checkpoint adds the groups that changed since the previous one to `changes`. This merges
   // them into `tables`, and serializes the full or incremental snapshot for each checkpoint.
@@ -178,25 +178,26 @@ struct Groups::Saved {
   void gather(Tables& fresh);
 };
 
-Groups::Groups(std::shared_ptr<const Aggregation> aggregation, size_t expected, bool is_shared)
+GroupStates::GroupStates(std::shared_ptr<const Aggregation> aggregation, size_t expected,
+                         bool is_shared)
     : aggregation_(std::move(aggregation)),
-      saved_(std::make_shared<Saved>(make_tables(), is_shared)),
+      saved_(std::make_shared<SavedGroups>(make_tables(), is_shared)),
       fresh_(make_tables()) {
   fresh_.main->expect(expected);
 }
 
-size_t Groups::groups() const { return fresh_.main->groups(); }
+size_t GroupStates::groups() const { return fresh_.main->groups(); }
 
-size_t Groups::rows() const {
+size_t GroupStates::rows() const {
   const std::lock_guard lock(saved_->mutex);
   size_t rows = fresh_.rows() + saved_->tables.rows();
-  for (const std::shared_ptr<Changes>& one : saved_->changes) {
+  for (const std::shared_ptr<ChangedGroups>& one : saved_->changes) {
     rows += one->tables.rows();
   }
   return rows;
 }
 
-size_t Groups::Tables::rows() const {
+size_t GroupStates::Tables::rows() const {
   size_t rows = main->rows();
   for (const auto& table : distinct) {
     if (table) {
@@ -206,14 +207,14 @@ size_t Groups::Tables::rows() const {
   return rows;
 }
 
-size_t Groups::bytes() const {
+size_t GroupStates::bytes() const {
   if (const std::unique_lock lock(saved_->mutex, std::try_to_lock); lock.owns_lock()) {
     saved_bytes_ = saved_->tables.bytes();
   }
   return saved_bytes_ + fresh_.bytes();
 }
 
-size_t Groups::Tables::bytes() const {
+size_t GroupStates::Tables::bytes() const {
   size_t bytes = main->bytes();
   for (const auto& table : distinct) {
     if (table) {
@@ -223,7 +224,7 @@ size_t Groups::Tables::bytes() const {
   return bytes;
 }
 
-void Groups::Tables::divide() const {
+void GroupStates::Tables::divide() const {
   main->parts();
   for (const auto& table : distinct) {
     if (table) {
@@ -232,7 +233,7 @@ void Groups::Tables::divide() const {
   }
 }
 
-Groups::Tables Groups::make_tables() const {
+GroupStates::Tables GroupStates::make_tables() const {
   Tables tables;
   for (size_t i = 0; i < aggregation_->functions.size(); ++i) {
     tables.distinct.push_back(
@@ -246,7 +247,7 @@ Groups::Tables Groups::make_tables() const {
   return tables;
 }
 
-void Groups::Saved::absorb(Tables& fresh) {
+void GroupStates::SavedGroups::absorb(Tables& fresh) {
   const auto absorb_one = [](std::unique_ptr<StateTable>& saved,
                              std::unique_ptr<StateTable>& table) {
     if (saved && saved->empty()) {
@@ -266,7 +267,7 @@ void Groups::Saved::absorb(Tables& fresh) {
 
 // Merges the tables from oldest to newest, ending with `fresh`, because the results of SQL's
 // first() and list() depend on row order.
-void Groups::Saved::gather(Tables& fresh) {
+void GroupStates::SavedGroups::gather(Tables& fresh) {
   merge_changes();
   tables.main->gather();
   for (const auto& table : tables.distinct) {
@@ -277,26 +278,26 @@ void Groups::Saved::gather(Tables& fresh) {
   absorb(fresh);
 }
 
-void Groups::Saved::merge_changes() {
-  for (const std::shared_ptr<Changes>& one : std::exchange(changes, {})) {
+void GroupStates::SavedGroups::merge_changes() {
+  for (const std::shared_ptr<ChangedGroups>& one : std::exchange(changes, {})) {
     // An incremental snapshot holds only these changes, so it is serialized before they are merged
     // into `tables`. A full snapshot is serialized after the merge.
-    if (one->scope == Scope::kChanges) {
+    if (one->scope == SnapshotScope::kChanges) {
       one->bytes = to_bytes(one->tables, one->is_first);
     }
     absorb(one->tables);
-    if (one->scope == Scope::kAll) {
+    if (one->scope == SnapshotScope::kAll) {
       one->bytes = to_bytes(tables, true);
     }
     one->tables = {};
   }
 }
 
-Groups::~Groups() = default;
-Groups::Groups(Groups&&) noexcept = default;
-Groups& Groups::operator=(Groups&&) noexcept = default;
+GroupStates::~GroupStates() = default;
+GroupStates::GroupStates(GroupStates&&) noexcept = default;
+GroupStates& GroupStates::operator=(GroupStates&&) noexcept = default;
 
-Status Groups::push(Batch& batch) {
+Status GroupStates::push(Batch& batch) {
   return guarded([&] {
     const auto keys = chunk_of(aggregation_->keys);
     refer(*keys, batch.chunk(), 0);
@@ -329,7 +330,7 @@ Status Groups::push(Batch& batch) {
   });
 }
 
-Status Groups::merge(Groups& other, size_t first, size_t end) {
+Status GroupStates::merge(GroupStates& other, size_t first, size_t end) {
   return guarded([&] {
     const std::lock_guard lock(other.saved_->mutex);
     other.saved_->merge_changes();
@@ -344,7 +345,7 @@ Status Groups::merge(Groups& other, size_t first, size_t end) {
   });
 }
 
-Status Groups::divide() {
+Status GroupStates::divide() {
   return guarded([&] {
     const std::lock_guard lock(saved_->mutex);
     saved_->merge_changes();
@@ -356,7 +357,7 @@ Status Groups::divide() {
 // Serializes the groups. The flag `is_whole` comes first, and is true for a full snapshot. If there
 // are any groups, the main table and the tables of the DISTINCT aggregates follow, each with a
 // length prefix.
-std::string Groups::to_bytes(const Tables& tables, bool is_whole) {
+std::string GroupStates::to_bytes(const Tables& tables, bool is_whole) {
   std::string bytes;
   Writer(bytes).boolean(is_whole);
   if (!tables.main->empty()) {
@@ -370,11 +371,11 @@ std::string Groups::to_bytes(const Tables& tables, bool is_whole) {
   return bytes;
 }
 
-Snapshot Groups::snapshot(Scope scope) {
+Snapshot GroupStates::snapshot(SnapshotScope scope) {
   const size_t expected = groups();
   moved_ += fresh_.rows();
-  auto changes = std::make_shared<Changes>(
-      Changes{std::exchange(fresh_, make_tables()), scope, std::exchange(is_new_, false)});
+  auto changes = std::make_shared<ChangedGroups>(
+      ChangedGroups{std::exchange(fresh_, make_tables()), scope, std::exchange(is_new_, false)});
   fresh_.main->expect(expected);
   const std::lock_guard lock(saved_->mutex);
   saved_->changes.push_back(changes);
@@ -385,7 +386,7 @@ Snapshot Groups::snapshot(Scope scope) {
   };
 }
 
-Status Groups::import(const Pieces& pieces) {
+Status GroupStates::import(const SnapshotChain& pieces) {
   return guarded([&] {
     // Skip to the last full snapshot (first byte 1), because it supersedes all pieces before it.
     const auto is_whole = [](std::string_view piece) { return piece.starts_with('\1'); };
@@ -412,14 +413,14 @@ Status Groups::import(const Pieces& pieces) {
   });
 }
 
-Status Groups::gather() {
+Status GroupStates::gather() {
   return guarded([&] {
     const std::lock_guard lock(saved_->mutex);
     saved_->gather(fresh_);
   });
 }
 
-StateTable& Groups::complete(const Select& select) {
+StateTable& GroupStates::complete(const Select& select) {
   saved_->gather(fresh_);
   Tables& all = saved_->tables;
   // An aggregate without GROUP BY returns one row even if it had no input.
@@ -462,7 +463,7 @@ StateTable& Groups::complete(const Select& select) {
   return *all.main;
 }
 
-Status Groups::finish(const Visit& visit) {
+Status GroupStates::finish(const BatchVisitor& visit) {
   Status result;
   const Status scan = guarded([&] {
     const std::lock_guard lock(saved_->mutex);
@@ -474,7 +475,7 @@ Status Groups::finish(const Visit& visit) {
   return scan;
 }
 
-Status Groups::drain(const Select& select, const Visit& visit) {
+Status GroupStates::drain(const Select& select, const BatchVisitor& visit) {
   Status result;
   const Status scan = guarded([&] {
     const std::lock_guard lock(saved_->mutex);
@@ -487,7 +488,7 @@ Status Groups::drain(const Select& select, const Visit& visit) {
 }
 
 Status merge_states(const Aggregation& aggregation, const Produce& states_in_order,
-                    const Visit& results, const Visit& states) {
+                    const BatchVisitor& results, const BatchVisitor& states) {
   Status result;
   const Status run = guarded([&] {
     const auto table = main_table(aggregation);

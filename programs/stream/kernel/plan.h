@@ -41,9 +41,9 @@ struct Window {
   [[nodiscard]] bool is_timed() const { return size > 0; }
 };
 
-// Memory: says which past rows of each partition a window function (OVER) must retain to compute
+// Says which past rows of each partition a window function (OVER) must retain to compute
 // its result for future rows. Rows are ordered by event time.
-struct Memory {
+struct RowRetention {
   bool has_all = false;
   size_t first = 0;  // this many of the oldest rows
   size_t last = 0;   // this many of the newest rows
@@ -77,7 +77,7 @@ struct Node {
   std::string text;            // description for EXPLAIN and error messages
 
   std::string table;
-  std::shared_ptr<Map> map;
+  std::shared_ptr<FilterProject> map;
   std::shared_ptr<const Aggregation> aggregation;
   std::shared_ptr<Query> query;
   // The windows of the operator's input. kQuery and kJoin have one entry per input; other kinds
@@ -143,11 +143,11 @@ struct Node {
   // kUpdatingJoin normally reruns the join over all rows of a changed key. This says for each side
   // whether joining only its changed rows is enough, as in an inner join (Planner::is_linear()).
   std::array<bool, 2> is_linear = {};
-  Memory memory;        // kOver: the earlier rows to keep
+  RowRetention memory;  // kOver: the earlier rows to keep
   uint64_t offset = 0;  // kLimit: OFFSET; the next field is LIMIT
   uint64_t limit = 0;
   // kChanges, kUnique: computes each row's key in the target table, as a string.
-  std::optional<Chain> sink_key;
+  std::optional<FilterProjectChain> sink_key;
 };
 
 struct Plan {

@@ -124,7 +124,7 @@ void Planner::plan_all(LogicalOperator& plan) {
     inherited_.state_ttl = ttl_of(close(plan).node);
     return;
   }
-  Flow& flow = flows_.at(&plan);
+  NodeOutput& flow = flows_.at(&plan);
   expand(flow);
   inherited_.state_ttl = ttl_of(flow.node);
   if (flow.is_updating()) {
@@ -199,7 +199,7 @@ void Planner::cut_inputs(LogicalOperator& clause) {
   if ((clause.type == LogicalOperatorType::LOGICAL_RECURSIVE_CTE ||
        clause.type == LogicalOperatorType::LOGICAL_MATERIALIZED_CTE) &&
       is_live(clause)) {
-    throw Obstacle{
+    throw NotStreamable{
         "a CTE that is recursive, or that calls a function such as random(), needs all rows "
         "of its input at once. Replace the CTE with a view"};
   }
@@ -218,7 +218,7 @@ void Planner::cut_inputs(LogicalOperator& clause) {
   }
 }
 
-std::optional<Planner::Flow> Planner::choose(LogicalOperator& clause) {
+std::optional<Planner::NodeOutput> Planner::choose(LogicalOperator& clause) {
   // `open` are the inputs of this clause that read a stream but have no streaming node yet.
   std::vector<LogicalOperator*> open = inputs_of(clause);
   std::erase_if(open, [this](const auto* one) { return flows_.contains(one) || is_fixed(*one); });
@@ -264,7 +264,7 @@ std::optional<Planner::Flow> Planner::choose(LogicalOperator& clause) {
   return flow ? flow : update(clause);
 }
 
-std::optional<Planner::Flow> Planner::make(LogicalOperator& clause) {
+std::optional<Planner::NodeOutput> Planner::make(LogicalOperator& clause) {
   using enum LogicalOperatorType;
   const std::vector<LogicalOperator*> inputs = inputs_of(clause);
   const auto first = inputs.empty() ? flows_.end() : flows_.find(inputs[0]);
@@ -272,8 +272,9 @@ std::optional<Planner::Flow> Planner::make(LogicalOperator& clause) {
   // impossible with a volatile expression such as now(), so such a clause needs an operator that
   // stores its results.
   if (const auto flows = flows_below(clause);
-      is_volatile(clause) &&
-      std::any_of(flows.begin(), flows.end(), [](const Flow* one) { return one->is_updating(); })) {
+      is_volatile(clause) && std::any_of(flows.begin(), flows.end(), [](const NodeOutput* one) {
+        return one->is_updating();
+      })) {
     return std::nullopt;
   }
   switch (clause.type) {
@@ -308,9 +309,10 @@ std::optional<Planner::Flow> Planner::make(LogicalOperator& clause) {
   }
 }
 
-std::optional<Planner::Flow> Planner::make_waiting(LogicalOperator& clause) {
-  const std::vector<Flow*> flows = flows_below(clause);
-  if (std::any_of(flows.begin(), flows.end(), [](const Flow* one) { return one->is_updating(); })) {
+std::optional<Planner::NodeOutput> Planner::make_waiting(LogicalOperator& clause) {
+  const std::vector<NodeOutput*> flows = flows_below(clause);
+  if (std::any_of(flows.begin(), flows.end(),
+                  [](const NodeOutput* one) { return one->is_updating(); })) {
     return std::nullopt;
   }
   switch (clause.type) {
@@ -324,7 +326,7 @@ std::optional<Planner::Flow> Planner::make_waiting(LogicalOperator& clause) {
   }
 }
 
-Planner::Flow Planner::source(duckdb::LogicalGet& scan, bool as_versions) {
+Planner::NodeOutput Planner::source(duckdb::LogicalGet& scan, bool as_versions) {
   const Table& table = *stream_of(scan, tables_);
   Node node;
   node.kind = Node::Kind::kSource;
@@ -332,7 +334,7 @@ Planner::Flow Planner::source(duckdb::LogicalGet& scan, bool as_versions) {
   const size_t source = add(std::move(node), "source " + table.name);
   auto& used = used_[table.name];
   used.resize(table.columns.size());
-  Flow flow{0, scan.GetColumnBindings(), scan.types};
+  NodeOutput flow{0, scan.GetColumnBindings(), scan.types};
   Expressions columns;
   for (size_t i = 0; i < flow.columns.size(); ++i) {
     const auto& index = scan.GetColumnIndex(flow.columns[i]);
@@ -364,7 +366,7 @@ Planner::Flow Planner::source(duckdb::LogicalGet& scan, bool as_versions) {
   }
   // Rows of this table replace or delete earlier rows with the same key. The upsert node for that
   // needs the key columns and the deletion flag, even if the query does not use them.
-  Flow rows = flow;
+  NodeOutput rows = flow;
   for (size_t column = 0; column + 1 < table.columns.size(); ++column) {
     if (std::count(table.key.begin(), table.key.end(), table.columns[column].name) > 0) {
       used[column] = true;
@@ -386,7 +388,8 @@ Planner::Flow Planner::source(duckdb::LogicalGet& scan, bool as_versions) {
   return flow;
 }
 
-void Planner::add_version_columns(duckdb::LogicalGet& scan, Flow& flow, Expressions& columns) {
+void Planner::add_version_columns(duckdb::LogicalGet& scan, NodeOutput& flow,
+                                  Expressions& columns) {
   const Table& table = *stream_of(scan, tables_);
   used_[versions_table(table.name)] = {true};
   for (const size_t column : unread_key_columns(scan, table)) {
@@ -403,7 +406,7 @@ void Planner::add_version_columns(duckdb::LogicalGet& scan, Flow& flow, Expressi
   times_.set(version_time(), {TimeColumn::Kind::kEvent, table.keep, 0});
 }
 
-Planner::Flow Planner::filter(duckdb::LogicalFilter& clause, Flow& input) {
+Planner::NodeOutput Planner::filter(duckdb::LogicalFilter& clause, NodeOutput& input) {
   expand_unless_named(clause.expressions, clause.GetColumnBindings(), input);
   Expressions conditions;
   for (const auto& condition : clause.expressions) {
@@ -414,7 +417,7 @@ Planner::Flow Planner::filter(duckdb::LogicalFilter& clause, Flow& input) {
     }
   }
   const std::string text = conditions.empty() ? "columns" : "where " + list_of(clause.expressions);
-  Flow flow{0, clause.GetColumnBindings(), clause.types};
+  NodeOutput flow{0, clause.GetColumnBindings(), clause.types};
   if (input.is_updating()) {
     flow = as_updating(flow);
   }
@@ -426,7 +429,7 @@ Planner::Flow Planner::filter(duckdb::LogicalFilter& clause, Flow& input) {
   return flow;
 }
 
-Planner::Flow Planner::timed(Flow input, const duckdb::ColumnBinding& time) {
+Planner::NodeOutput Planner::timed(NodeOutput input, const duckdb::ColumnBinding& time) {
   Node node;
   node.kind = Node::Kind::kTimed;
   node.text = "rows with a time";
@@ -439,13 +442,13 @@ Planner::Flow Planner::timed(Flow input, const duckdb::ColumnBinding& time) {
   return input;
 }
 
-Planner::Flow Planner::project(duckdb::LogicalProjection& clause, Flow& input) {
+Planner::NodeOutput Planner::project(duckdb::LogicalProjection& clause, NodeOutput& input) {
   expand_unless_named(clause.expressions, {}, input);
   const auto call = std::find_if(clause.expressions.begin(), clause.expressions.end(),
                                  [](const auto& one) { return session_of(*one).has_value(); });
   const auto session = call == clause.expressions.end() ? std::nullopt : session_of(**call);
   const size_t begin = session ? add_session(*session, input) : 0;
-  Flow flow{0, clause.GetColumnBindings(), clause.types};
+  NodeOutput flow{0, clause.GetColumnBindings(), clause.types};
   Expressions columns;
   for (size_t i = 0; i < clause.expressions.size(); ++i) {
     const Expression& expression = *clause.expressions[i];
@@ -475,7 +478,8 @@ Planner::Flow Planner::project(duckdb::LogicalProjection& clause, Flow& input) {
 // Recognizes the UNNEST by which hop() would copy a row into each of its sliding windows. The row
 // is instead tagged with its pane (a slice as long as the slide), so that it is aggregated once and
 // not once per window. Returns nullopt for any other UNNEST.
-std::optional<Planner::Flow> Planner::panes(duckdb::LogicalUnnest& clause, Flow& input) {
+std::optional<Planner::NodeOutput> Planner::panes(duckdb::LogicalUnnest& clause,
+                                                  NodeOutput& input) {
   if (clause.expressions.size() != 1) {
     return std::nullopt;
   }
@@ -487,7 +491,7 @@ std::optional<Planner::Flow> Planner::panes(duckdb::LogicalUnnest& clause, Flow&
   // hop() normally only tags a row with its time slice (pane), instead of copying it into each
   // window. A row can have only one tag, so first make the copies for an earlier hop().
   expand(input);
-  Flow flow{0, clause.GetColumnBindings(), clause.types};
+  NodeOutput flow{0, clause.GetColumnBindings(), clause.types};
   time->window = flow.columns.back().ToString();
   Expressions columns = columns_of(input);
   columns.push_back(resolve(*list.Cast<duckdb::BoundFunctionExpression>().GetChildren()[0], input));
@@ -496,19 +500,19 @@ std::optional<Planner::Flow> Planner::panes(duckdb::LogicalUnnest& clause, Flow&
   return flow;
 }
 
-std::optional<Planner::Flow> Planner::unite(duckdb::LogicalSetOperation& clause) {
-  std::vector<Flow> inputs;
-  for (Flow* const input : flows_below(clause)) {
+std::optional<Planner::NodeOutput> Planner::unite(duckdb::LogicalSetOperation& clause) {
+  std::vector<NodeOutput> inputs;
+  for (NodeOutput* const input : flows_below(clause)) {
     expand(*input);
     inputs.push_back(*input);
   }
   if (!clause.setop_all || inputs.size() != clause.children.size()) {
     return std::nullopt;
   }
-  const bool is_updating =
-      std::any_of(inputs.begin(), inputs.end(), [](const Flow& one) { return one.is_updating(); });
+  const bool is_updating = std::any_of(inputs.begin(), inputs.end(),
+                                       [](const NodeOutput& one) { return one.is_updating(); });
   std::vector<size_t> nodes;
-  for (const Flow& input : inputs) {
+  for (const NodeOutput& input : inputs) {
     Expressions columns = columns_of(input);
     columns.push_back(constant(duckdb::Value(false)));
     if (is_updating && !input.is_updating()) {
@@ -517,7 +521,7 @@ std::optional<Planner::Flow> Planner::unite(duckdb::LogicalSetOperation& clause)
       nodes.push_back(input.node);
     }
   }
-  Flow flow{add_union(nodes), clause.GetColumnBindings(), clause.types};
+  NodeOutput flow{add_union(nodes), clause.GetColumnBindings(), clause.types};
   forget_times(flow);
   if (is_updating) {
     return as_updating(flow);
@@ -556,7 +560,7 @@ size_t Planner::add_union(const std::vector<size_t>& inputs) {
   return add(std::move(node), signature);
 }
 
-void Planner::forget_times(const Flow& flow) {
+void Planner::forget_times(const NodeOutput& flow) {
   for (size_t i = 0; i < flow.columns.size(); ++i) {
     if (flow.types[i] == duckdb::LogicalType::TIMESTAMP || times_.of(flow.columns[i])) {
       times_.set(flow.columns[i], {TimeColumn::Kind::kLater, 0, 0});
@@ -564,7 +568,7 @@ void Planner::forget_times(const Flow& flow) {
   }
 }
 
-void Planner::expand(Flow& flow) {
+void Planner::expand(NodeOutput& flow) {
   Node node;
   node.kind = Node::Kind::kExpand;
   node.text = "a row for each window";
@@ -587,7 +591,7 @@ void Planner::expand(Flow& flow) {
 
 void Planner::expand_unless_named(const Expressions& computed,
                                   const duckdb::vector<duckdb::ColumnBinding>& handed_on,
-                                  Flow& input) {
+                                  NodeOutput& input) {
   const auto names_pane = [&](const auto& column) {
     const auto time = times_.of(column);
     return time && time->names_pane();
@@ -614,8 +618,8 @@ size_t Planner::map(size_t input, Expressions conditions, Expressions columns, s
   node.kind = Node::Kind::kMap;
   node.inputs = {input};
   node.text = std::move(text);
-  node.map = std::make_shared<Map>(
-      std::make_unique<Map::Body>(context_, std::move(conditions), std::move(columns)));
+  node.map = std::make_shared<FilterProject>(
+      std::make_unique<FilterProject::Body>(context_, std::move(conditions), std::move(columns)));
   return add(std::move(node), signature);
 }
 
@@ -628,7 +632,7 @@ size_t Planner::add(Node node, const std::string& signature) {
 }
 
 duckdb::unique_ptr<Expression> Planner::resolve(const Expression& expression,
-                                                const Flow& input) const {
+                                                const NodeOutput& input) const {
   auto copy = expression.Copy();
   duckdb::ExpressionIterator::VisitExpressionMutable<duckdb::BoundColumnRefExpression>(
       copy, [&](duckdb::BoundColumnRefExpression& column, duckdb::unique_ptr<Expression>& place) {
@@ -643,7 +647,7 @@ duckdb::unique_ptr<Expression> Planner::resolve(const Expression& expression,
   return copy;
 }
 
-Planner::Expressions Planner::columns_of(const Flow& flow) {
+Planner::Expressions Planner::columns_of(const NodeOutput& flow) {
   Expressions columns;
   for (size_t i = 0; i < flow.types.size(); ++i) {
     columns.push_back(reference(flow.types[i], i));
@@ -651,7 +655,7 @@ Planner::Expressions Planner::columns_of(const Flow& flow) {
   return columns;
 }
 
-Planner::Expressions Planner::names_of(const Flow& flow) {
+Planner::Expressions Planner::names_of(const NodeOutput& flow) {
   Expressions names;
   for (size_t i = 0; i < flow.types.size(); ++i) {
     names.push_back(
@@ -664,12 +668,13 @@ Planner::Expressions Planner::names_of(LogicalOperator& clause) {
   return names_of({0, clause.GetColumnBindings(), clause.types});
 }
 
-Planner::Flow Planner::as_updating(Flow flow) {
+Planner::NodeOutput Planner::as_updating(NodeOutput flow) {
   flow.add(own_column(0), duckdb::LogicalType::BOOLEAN);
   return flow;
 }
 
-size_t Planner::Flow::add(const duckdb::ColumnBinding& column, const duckdb::LogicalType& type) {
+size_t Planner::NodeOutput::add(const duckdb::ColumnBinding& column,
+                                const duckdb::LogicalType& type) {
   const auto number =
       static_cast<size_t>(std::find(columns.begin(), columns.end(), column) - columns.begin());
   if (number == columns.size()) {
@@ -694,7 +699,8 @@ bool is_mergeable(const duckdb::BoundAggregateExpression& call) {
 
 }  // namespace
 
-std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause, Flow& input) {
+std::optional<Planner::NodeOutput> Planner::aggregate(duckdb::LogicalAggregate& clause,
+                                                      NodeOutput& input) {
   if (input.is_updating() || clause.grouping_sets.size() > 1 ||
       !clause.grouping_functions.empty() ||
       !std::all_of(clause.expressions.begin(), clause.expressions.end(), [](const auto& call) {
@@ -758,7 +764,7 @@ std::optional<Planner::Flow> Planner::aggregate(duckdb::LogicalAggregate& clause
 // once, into a pane (a slice that several windows share). That works only if the sliding window is
 // the shortest and no aggregate function reads its bounds. Otherwise each row is first copied into
 // all of its windows.
-void Planner::choose_window(const duckdb::LogicalAggregate& clause, Flow& input) {
+void Planner::choose_window(const duckdb::LogicalAggregate& clause, NodeOutput& input) {
   expand_unless_named(clause.groups, {}, input);
   std::optional<TimeColumn> shortest;
   for (const auto& group : clause.groups) {
@@ -790,7 +796,8 @@ std::optional<TimeColumn> Planner::window_of(const duckdb::Expression& group) co
 }
 
 Planner::Expressions Planner::arrange_keys(const duckdb::LogicalAggregate& clause,
-                                           const Flow& input, Aggregation& aggregation) const {
+                                           const NodeOutput& input,
+                                           Aggregation& aggregation) const {
   Expressions keys;
   for (const auto& group : clause.groups) {
     if (!window_of(*group)) {
@@ -807,7 +814,7 @@ Planner::Expressions Planner::arrange_keys(const duckdb::LogicalAggregate& claus
   return keys;
 }
 
-void Planner::arrange_arguments(const duckdb::LogicalAggregate& clause, const Flow& input,
+void Planner::arrange_arguments(const duckdb::LogicalAggregate& clause, const NodeOutput& input,
                                 Aggregation& aggregation, Expressions& arranged) const {
   for (const auto& call : clause.expressions) {
     for (const auto& argument : call->Cast<duckdb::BoundAggregateExpression>().GetChildren()) {
@@ -829,8 +836,9 @@ void Planner::arrange_arguments(const duckdb::LogicalAggregate& clause, const Fl
   }
 }
 
-Planner::Flow Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t node, size_t keys) {
-  Flow flow{0, clause.GetColumnBindings(), clause.types};
+Planner::NodeOutput Planner::arrange_result(duckdb::LogicalAggregate& clause, size_t node,
+                                            size_t keys) {
+  NodeOutput flow{0, clause.GetColumnBindings(), clause.types};
   Expressions columns;
   size_t key = 0;
   forget_times(flow);
@@ -914,7 +922,7 @@ void Planner::note_greatest(const duckdb::LogicalComparisonJoin& join,
 
 // A helper of find_greatest(). Returns true if the column `value` is the result of a windowed
 // count(), and the column `greatest` is max(value) for each window.
-bool Planner::is_maximum(const Origin& greatest, const Origin& value) const {
+bool Planner::is_maximum(const ColumnOrigin& greatest, const ColumnOrigin& value) const {
   const Node& top = nodes_[greatest.node];
   const Node& counts = nodes_[value.node];
   if (top.kind != Node::Kind::kAggregate || counts.kind != Node::Kind::kAggregate ||
@@ -940,7 +948,7 @@ bool Planner::is_maximum(const Origin& greatest, const Origin& value) const {
 // or the same window end.
 bool Planner::joins_windows(const duckdb::LogicalComparisonJoin& join, size_t one,
                             size_t other) const {
-  const auto end_of = [&](const std::optional<Origin>& column, size_t node) {
+  const auto end_of = [&](const std::optional<ColumnOrigin>& column, size_t node) {
     const Aggregation& aggregation = *nodes_[node].aggregation;
     const size_t begin = aggregation.keys.size() + aggregation.results.size();
     return column && column->node == node && column->column >= begin ? column->column - begin + 1
@@ -958,7 +966,7 @@ bool Planner::joins_windows(const duckdb::LogicalComparisonJoin& join, size_t on
   });
 }
 
-std::optional<Planner::Origin> Planner::origin_of(size_t node, size_t column) const {
+std::optional<Planner::ColumnOrigin> Planner::origin_of(size_t node, size_t column) const {
   while (nodes_[node].kind == Node::Kind::kMap) {
     const auto before = nodes_[node].map->handed_on(column);
     if (!before) {
@@ -967,15 +975,15 @@ std::optional<Planner::Origin> Planner::origin_of(size_t node, size_t column) co
     node = nodes_[node].inputs[0];
     column = *before;
   }
-  return Origin{node, column};
+  return ColumnOrigin{node, column};
 }
 
-std::optional<Planner::Origin> Planner::origin_of(const duckdb::Expression& column) const {
+std::optional<Planner::ColumnOrigin> Planner::origin_of(const duckdb::Expression& column) const {
   if (column.GetExpressionClass() != duckdb::ExpressionClass::BOUND_COLUMN_REF) {
     return std::nullopt;
   }
   const auto binding = column.Cast<duckdb::BoundColumnRefExpression>().Binding();
-  for (const Flow* const scan : scans_) {
+  for (const NodeOutput* const scan : scans_) {
     const auto found = std::find(scan->columns.begin(), scan->columns.end(), binding);
     if (found != scan->columns.end()) {
       return origin_of(scan->node, static_cast<size_t>(found - scan->columns.begin()));
@@ -998,7 +1006,7 @@ size_t Planner::uses_of(size_t node) const {
       uses += static_cast<size_t>(std::count_if(one.inputs.begin(), one.inputs.end(), is_used));
     }
   }
-  for (const Flow* const scan : scans_) {
+  for (const NodeOutput* const scan : scans_) {
     if (is_used(scan->node)) {
       ++uses;
     }
@@ -1143,21 +1151,21 @@ bool Planner::is_live(const duckdb::LogicalOperator& clause) const {
                      [this](const auto& child) { return is_live(*child); });
 }
 
-std::vector<Planner::Flow*> Planner::flows_below(const duckdb::LogicalOperator& clause) {
+std::vector<Planner::NodeOutput*> Planner::flows_below(const duckdb::LogicalOperator& clause) {
   if (const auto found = flows_.find(&clause); found != flows_.end()) {
     return {&found->second};
   }
-  std::vector<Flow*> flows;
+  std::vector<NodeOutput*> flows;
   for (const auto& child : clause.children) {
-    const std::vector<Flow*> more = flows_below(*child);
+    const std::vector<NodeOutput*> more = flows_below(*child);
     flows.insert(flows.end(), more.begin(), more.end());
   }
   return flows;
 }
 
-std::optional<Planner::Apart> Planner::apart(duckdb::LogicalOperator& clause) {
-  const std::vector<Flow*> inputs = flows_below(clause);
-  for (Flow* const input : inputs) {
+std::optional<Planner::PerWindowPlan> Planner::apart(duckdb::LogicalOperator& clause) {
+  const std::vector<NodeOutput*> inputs = flows_below(clause);
+  for (NodeOutput* const input : inputs) {
     expand(*input);
   }
   for (size_t i = 0; !inputs.empty() && i < inputs[0]->columns.size(); ++i) {
@@ -1169,15 +1177,15 @@ std::optional<Planner::Apart> Planner::apart(duckdb::LogicalOperator& clause) {
   return std::nullopt;
 }
 
-std::optional<Planner::Apart> Planner::apart_by(const TimeColumn& window,
-                                                duckdb::LogicalOperator& clause) {
-  const std::vector<Flow*> inputs = flows_below(clause);
+std::optional<Planner::PerWindowPlan> Planner::apart_by(const TimeColumn& window,
+                                                        duckdb::LogicalOperator& clause) {
+  const std::vector<NodeOutput*> inputs = flows_below(clause);
   if (window.names_session() && inputs.size() > 1) {
     // Sessions of different inputs end at different times, so no per-window query can combine them.
     return std::nullopt;
   }
-  Apart result{{}, times_};
-  for (const Flow* const input : inputs) {
+  PerWindowPlan result{{}, times_};
+  for (const NodeOutput* const input : inputs) {
     const auto& columns = input->columns;
     const auto found = std::find_if(columns.begin(), columns.end(), [&](const auto& one) {
       const auto time = result.times.of(one);
@@ -1200,12 +1208,12 @@ std::optional<Planner::Apart> Planner::apart_by(const TimeColumn& window,
   return result;
 }
 
-Planner::Flow Planner::close(duckdb::LogicalOperator& clause) {
-  const std::optional<Apart> windows = apart(clause);
-  Draft draft = draft_of(clause);
+Planner::NodeOutput Planner::close(duckdb::LogicalOperator& clause) {
+  const std::optional<PerWindowPlan> windows = apart(clause);
+  QueryDraft draft = draft_of(clause);
   Node node;
   node.kind = Node::Kind::kQuery;
-  for (const Flow& input : draft.inputs) {
+  for (const NodeOutput& input : draft.inputs) {
     node.inputs.push_back(input.node);
   }
   if (windows) {
@@ -1215,7 +1223,7 @@ Planner::Flow Planner::close(duckdb::LogicalOperator& clause) {
   }
   node.text = "query\n" + draft.plan->ToString();
   node.query = query_of(std::move(draft), names_of(clause));
-  const Flow flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
+  const NodeOutput flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
   nodes_.push_back(std::move(node));
   forget_times(flow);
   for (const auto& column : flow.columns) {
@@ -1227,8 +1235,8 @@ Planner::Flow Planner::close(duckdb::LogicalOperator& clause) {
   return flow;
 }
 
-Planner::Draft Planner::draft_of(const duckdb::LogicalOperator& clause) {
-  Draft draft;
+Planner::QueryDraft Planner::draft_of(const duckdb::LogicalOperator& clause) {
+  QueryDraft draft;
   context_.RunFunctionInTransaction([&] { draft.plan = clause.Copy(context_); });
   add_scans(clause, draft.plan, draft);
   clear_projection_maps(*draft.plan);
@@ -1237,7 +1245,7 @@ Planner::Draft Planner::draft_of(const duckdb::LogicalOperator& clause) {
 }
 
 void Planner::add_scans(const duckdb::LogicalOperator& clause,
-                        duckdb::unique_ptr<duckdb::LogicalOperator>& copy, Draft& draft) {
+                        duckdb::unique_ptr<duckdb::LogicalOperator>& copy, QueryDraft& draft) {
   const auto found = flows_.find(&clause);
   if (found == flows_.end()) {
     for (size_t i = 0; i < clause.children.size(); ++i) {
@@ -1245,7 +1253,7 @@ void Planner::add_scans(const duckdb::LogicalOperator& clause,
     }
     return;
   }
-  Flow& flow = found->second;
+  NodeOutput& flow = found->second;
   expand(flow);
   // Replace the streaming input by a scan of buffered rows. DuckDB identifies each scan in a plan
   // by a table index, so choose one above all that DuckDB has assigned.
@@ -1256,14 +1264,14 @@ void Planner::add_scans(const duckdb::LogicalOperator& clause,
       duckdb::make_uniq<duckdb::ColumnDataCollection>(context_, flow.types));
 }
 
-std::shared_ptr<Query> Planner::query_of(Draft draft, Expressions columns) const {
+std::shared_ptr<Query> Planner::query_of(QueryDraft draft, Expressions columns) const {
   auto body = std::make_unique<Query::Body>(Query::Body{connection_, nullptr, {}});
   body->plan = duckdb::make_uniq<duckdb::LogicalProjection>(duckdb::TableIndex(3'000'000),
                                                             std::move(columns));
   body->plan->children.push_back(std::move(draft.plan));
   duckdb::ColumnBindingReplacer replacer;
   for (size_t i = 0; i < draft.inputs.size(); ++i) {
-    const Flow& input = draft.inputs[i];
+    const NodeOutput& input = draft.inputs[i];
     replacer.AddReplacements(input.columns, duckdb::LogicalOperator::GenerateColumnBindings(
                                                 draft.scans[i], input.columns.size()));
     body->inputs.emplace_back(draft.scans[i], input.types);
@@ -1279,7 +1287,7 @@ std::shared_ptr<Query> Planner::query_of(Draft draft, Expressions columns) const
 void Planner::decorrelate(duckdb::LogicalComparisonJoin& join) {
   duckdb::LogicalOperator& left = *join.children[0];
   if (!is_null_safe(join) || join.delim_flipped) {
-    throw Obstacle{
+    throw NotStreamable{
         "this correlated subquery needs all rows of its input at once. Rewrite it with NOT "
         "EXISTS or a join"};
   }
@@ -1311,8 +1319,8 @@ void Planner::feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& clause,
     }
     return;
   }
-  const Flow& left = flows_.at(join.children[0].get());
-  Flow flow{0, clause->GetColumnBindings(), clause->types};
+  const NodeOutput& left = flows_.at(join.children[0].get());
+  NodeOutput flow{0, clause->GetColumnBindings(), clause->types};
   Expressions columns;
   for (const auto& value : join.duplicate_eliminated_columns) {
     if (const auto time = times_.of_column(*value)) {

@@ -87,9 +87,9 @@ void refuse_row_ids(const duckdb::LogicalOperator& clause,
 // its right table distinguishes it from an ASOF join that the user wrote.
 inline constexpr const char* kSystemTime = "$system_time";
 
-// Obstacle: thrown if a query cannot emit rows before its input ends. The text says why, and how to
-// rewrite the query.
-struct Obstacle {
+// NotStreamable: thrown if a query cannot emit rows before its input ends. The text says why, and
+// how to rewrite the query.
+struct NotStreamable {
   std::string text;
 };
 
@@ -111,25 +111,25 @@ class Planner {
         live_(std::move(live)),
         make_query_(std::move(make_query)) {}
 
-  // Throws an Obstacle or an exception of DuckDB. REQUIRES: the types of the plan are resolved.
+  // Throws a NotStreamable or an exception of DuckDB. REQUIRES: the types of the plan are resolved.
   [[nodiscard]] std::vector<Node> run(duckdb::unique_ptr<duckdb::LogicalOperator> plan);
 
-  // Inherited: the properties that a query's result inherits from its source tables. These
+  // The properties that a query's result inherits from its source tables. These
   // properties are needed when another query reads the result as a materialized view.
-  struct Inherited {
+  struct SourceProperties {
     std::optional<size_t> event_time;  // the index of the column
     Time keep = 0;
     Time state_ttl = 0;
     bool is_live = false;
   };
   // Returns the properties of the planned query's result. REQUIRES: run() has returned.
-  [[nodiscard]] const Inherited& inherited() const { return inherited_; }
+  [[nodiscard]] const SourceProperties& inherited() const { return inherited_; }
 
  private:
   using Expressions = duckdb::vector<duckdb::unique_ptr<duckdb::Expression>>;
-  // Flow: the rows that a streaming node outputs. `columns` gives DuckDB's identifier (binding) of
+  // The rows that a streaming node outputs. `columns` gives DuckDB's identifier (binding) of
   // each column, so that the expressions of later clauses can be resolved against it.
-  struct Flow {
+  struct NodeOutput {
     // Returns the index of the column, after adding it if it is missing.
     size_t add(const duckdb::ColumnBinding& column, const duckdb::LogicalType& type);
     // Returns true if the node may retract rows that it has emitted. Its last column is then a flag
@@ -140,17 +140,17 @@ class Planner {
     duckdb::vector<duckdb::ColumnBinding> columns;
     duckdb::vector<duckdb::LogicalType> types;
   };
-  // Draft: a copy of a subtree of DuckDB's plan, while it is being turned into a Query. Inputs that
+  // A copy of a subtree of DuckDB's plan, while it is being turned into a Query. Inputs that
   // come from streaming nodes are replaced by placeholder scans. The expressions keep referring to
   // the original input columns until query_of() rebinds them to these scans.
-  struct Draft {
+  struct QueryDraft {
     duckdb::unique_ptr<duckdb::LogicalOperator> plan;
-    std::vector<Flow> inputs;
+    std::vector<NodeOutput> inputs;
     std::vector<duckdb::TableIndex> scans;
   };
-  // Apart: the result of apart() for a subplan that can run for each window separately. `windows`
+  // The result of apart() for a subplan that can run for each window separately. `windows`
   // has the window of each input. `times` says which columns are window bounds or event times.
-  struct Apart {
+  struct PerWindowPlan {
     std::vector<Window> windows;
     WindowColumns times;
   };
@@ -165,43 +165,44 @@ class Planner {
   // for a clause that DuckDB will run as part of a per-window query.
   void cut(duckdb::LogicalOperator& clause);
   void cut_inputs(duckdb::LogicalOperator& clause);
-  std::optional<Flow> choose(duckdb::LogicalOperator& clause);
-  std::optional<Flow> make(duckdb::LogicalOperator& clause);
-  std::optional<Flow> make_waiting(duckdb::LogicalOperator& clause);
+  std::optional<NodeOutput> choose(duckdb::LogicalOperator& clause);
+  std::optional<NodeOutput> make(duckdb::LogicalOperator& clause);
+  std::optional<NodeOutput> make_waiting(duckdb::LogicalOperator& clause);
   // Plans the scan of a stream. With `as_versions`, a changelog table yields every change instead
   // of only the newest row of each key, because a temporal join needs the history.
-  Flow source(duckdb::LogicalGet& scan, bool as_versions = false);
-  void add_version_columns(duckdb::LogicalGet& scan, Flow& flow, Expressions& columns);
-  Flow filter(duckdb::LogicalFilter& clause, Flow& input);
-  Flow timed(Flow input, const duckdb::ColumnBinding& time);
-  Flow project(duckdb::LogicalProjection& clause, Flow& input);
-  std::optional<Flow> panes(duckdb::LogicalUnnest& clause, Flow& input);
-  std::optional<Flow> unite(duckdb::LogicalSetOperation& clause);
+  NodeOutput source(duckdb::LogicalGet& scan, bool as_versions = false);
+  void add_version_columns(duckdb::LogicalGet& scan, NodeOutput& flow, Expressions& columns);
+  NodeOutput filter(duckdb::LogicalFilter& clause, NodeOutput& input);
+  NodeOutput timed(NodeOutput input, const duckdb::ColumnBinding& time);
+  NodeOutput project(duckdb::LogicalProjection& clause, NodeOutput& input);
+  std::optional<NodeOutput> panes(duckdb::LogicalUnnest& clause, NodeOutput& input);
+  std::optional<NodeOutput> unite(duckdb::LogicalSetOperation& clause);
   size_t add_union(const std::vector<size_t>& inputs);
   // Sliding windows overlap. To save work, a row is at first assigned only to a pane: a time slice
   // as long as the window's slide. This adds the node that copies each row into every window that
   // contains it. Does nothing if no column of the flow identifies a pane.
-  void expand(Flow& flow);
+  void expand(NodeOutput& flow);
   // Calls expand() on the input of a clause, unless that can wait; expanding multiplies the rows,
   // so later is cheaper. It can wait if the clause passes a window column through and computes
   // nothing from any window column. `computed` are the expressions that the clause evaluates, and
   // `handed_on` are the columns that it passes through.
   void expand_unless_named(const Expressions& computed,
-                           const duckdb::vector<duckdb::ColumnBinding>& handed_on, Flow& input);
+                           const duckdb::vector<duckdb::ColumnBinding>& handed_on,
+                           NodeOutput& input);
   // Marks the flow's timestamp columns as unusable as event time. Call this for a flow whose rows
   // are emitted when the watermark has already passed their timestamps.
-  void forget_times(const Flow& flow);
+  void forget_times(const NodeOutput& flow);
 
   size_t map(size_t input, Expressions conditions, Expressions columns, std::string text);
   size_t add(Node node, const std::string& signature);
   [[nodiscard]] duckdb::unique_ptr<duckdb::Expression> resolve(const duckdb::Expression& expression,
-                                                               const Flow& input) const;
+                                                               const NodeOutput& input) const;
   // These functions return an expression for each column. columns_of() refers to a column by its
   // position, and names_of() by its DuckDB binding.
-  [[nodiscard]] static Expressions columns_of(const Flow& flow);
-  [[nodiscard]] static Expressions names_of(const Flow& flow);
+  [[nodiscard]] static Expressions columns_of(const NodeOutput& flow);
+  [[nodiscard]] static Expressions names_of(const NodeOutput& flow);
   [[nodiscard]] static Expressions names_of(duckdb::LogicalOperator& clause);
-  [[nodiscard]] static Flow as_updating(Flow flow);
+  [[nodiscard]] static NodeOutput as_updating(NodeOutput flow);
 
   // ---- Queries over windows
 
@@ -218,17 +219,17 @@ class Planner {
   [[nodiscard]] bool is_live(const duckdb::LogicalOperator& clause) const;
   // Not every clause gets a streaming node of its own. Descends from `clause` to the first node on
   // each branch, and returns the outputs of those nodes.
-  [[nodiscard]] std::vector<Flow*> flows_below(const duckdb::LogicalOperator& clause);
-  [[nodiscard]] std::optional<Apart> apart(duckdb::LogicalOperator& clause);
-  [[nodiscard]] std::optional<Apart> apart_by(const TimeColumn& window,
-                                              duckdb::LogicalOperator& clause);
+  [[nodiscard]] std::vector<NodeOutput*> flows_below(const duckdb::LogicalOperator& clause);
+  [[nodiscard]] std::optional<PerWindowPlan> apart(duckdb::LogicalOperator& clause);
+  [[nodiscard]] std::optional<PerWindowPlan> apart_by(const TimeColumn& window,
+                                                      duckdb::LogicalOperator& clause);
   // Creates a kQuery node, in which DuckDB runs this clause and all clauses below it that have no
   // streaming node. The query runs once per window if possible, and otherwise when the input ends.
-  Flow close(duckdb::LogicalOperator& clause);
-  [[nodiscard]] Draft draft_of(const duckdb::LogicalOperator& clause);
+  NodeOutput close(duckdb::LogicalOperator& clause);
+  [[nodiscard]] QueryDraft draft_of(const duckdb::LogicalOperator& clause);
   void add_scans(const duckdb::LogicalOperator& clause,
-                 duckdb::unique_ptr<duckdb::LogicalOperator>& copy, Draft& draft);
-  [[nodiscard]] std::shared_ptr<Query> query_of(Draft draft, Expressions columns) const;
+                 duckdb::unique_ptr<duckdb::LogicalOperator>& copy, QueryDraft& draft);
+  [[nodiscard]] std::shared_ptr<Query> query_of(QueryDraft draft, Expressions columns) const;
   // Rewrites a correlated subquery that reads streams into an ordinary join.
   void decorrelate(duckdb::LogicalComparisonJoin& join);
   void feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& clause,
@@ -236,14 +237,14 @@ class Planner {
 
   // ---- Operators that process rows in micro-batches (operators/rounds.h)
 
-  Flow update(duckdb::LogicalOperator& clause);
-  Flow upsert(const Table& table, Flow rows);
-  Flow partitions(duckdb::LogicalOperator& clause, const Expressions& keys);
-  Flow updating_join(duckdb::LogicalOperator& clause);
-  std::optional<Flow> over(duckdb::LogicalOperator& clause);
-  std::optional<Flow> limit(duckdb::LogicalLimit& clause);
+  NodeOutput update(duckdb::LogicalOperator& clause);
+  NodeOutput upsert(const Table& table, NodeOutput rows);
+  NodeOutput partitions(duckdb::LogicalOperator& clause, const Expressions& keys);
+  NodeOutput updating_join(duckdb::LogicalOperator& clause);
+  std::optional<NodeOutput> over(duckdb::LogicalOperator& clause);
+  std::optional<NodeOutput> limit(duckdb::LogicalLimit& clause);
   void add_keyed_input(duckdb::LogicalOperator& clause, const Expressions& keys, Node& node);
-  Flow add_rounds(Node node, Flow result, duckdb::LogicalOperator& clause);
+  NodeOutput add_rounds(Node node, NodeOutput result, duckdb::LogicalOperator& clause);
   [[nodiscard]] duckdb::unique_ptr<duckdb::Expression> hash_of(Expressions values) const;
   [[nodiscard]] Expressions keys_of_set(const duckdb::LogicalOperator& set,
                                         duckdb::LogicalOperator& input) const;
@@ -264,30 +265,31 @@ class Planner {
     Time upper = kEndOfTime;
   };
   // Plans a join with append-only output. Returns nullopt if the join would have to retract rows.
-  std::optional<Flow> join(duckdb::LogicalOperator& clause);
+  std::optional<NodeOutput> join(duckdb::LogicalOperator& clause);
   // Plans a clause that has one stream as input and processes each of its rows independently, such
   // as UNNEST or a join with an ordinary table.
-  Flow lookup(duckdb::LogicalOperator& clause, const std::string& text);
+  NodeOutput lookup(duckdb::LogicalOperator& clause, const std::string& text);
   std::shared_ptr<Query> lookup_in_order(duckdb::LogicalOperator& clause);
-  Node join_node(Draft draft, Expressions columns, const std::string& text);
-  std::optional<Flow> as_of_join(duckdb::LogicalComparisonJoin& join);
+  Node join_node(QueryDraft draft, Expressions columns, const std::string& text);
+  std::optional<NodeOutput> as_of_join(duckdb::LogicalComparisonJoin& join);
   // Returns the right table of an ASOF join if that table is a changelog with an event time, or
   // null.
   [[nodiscard]] const Table* versioned_table(const duckdb::LogicalOperator& join) const;
   void cut_versioned(duckdb::LogicalComparisonJoin& join);
   [[nodiscard]] Node join_versions(duckdb::LogicalComparisonJoin& join, const Table& table);
   void join_periods(duckdb::LogicalComparisonJoin& join, const Table& table);
-  [[nodiscard]] Flow periods(duckdb::LogicalGet& scan, const Table& table);
-  Flow interval_join(duckdb::LogicalComparisonJoin& join, const Interval& interval);
+  [[nodiscard]] NodeOutput periods(duckdb::LogicalGet& scan, const Table& table);
+  NodeOutput interval_join(duckdb::LogicalComparisonJoin& join, const Interval& interval);
   Node interval_node(duckdb::LogicalComparisonJoin& join, Interval interval, duckdb::JoinType type,
                      bool is_swapped);
   [[nodiscard]] std::optional<Interval> interval_of(
       const duckdb::LogicalComparisonJoin& join) const;
   [[nodiscard]] bool matches_only_past(const duckdb::JoinCondition& condition) const;
   // Returns the event time column of one side of a join, and how long its rows are retained.
-  [[nodiscard]] Window event_time_in(const Flow& input) const;
-  [[nodiscard]] Window event_time_at(const duckdb::ColumnBinding& column, Flow input) const;
-  void keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow& right, Node& node) const;
+  [[nodiscard]] Window event_time_in(const NodeOutput& input) const;
+  [[nodiscard]] Window event_time_at(const duckdb::ColumnBinding& column, NodeOutput input) const;
+  void keep_newest(const duckdb::LogicalComparisonJoin& join, const NodeOutput& right,
+                   Node& node) const;
   // Returns true if the rows of this side (0: left, 1: right) can be joined one at a time, without
   // knowing the other rows of that side. That holds for the left side of a LEFT JOIN, for example,
   // but not for its right side.
@@ -296,36 +298,36 @@ class Planner {
   [[nodiscard]] static std::array<Expressions, 2> keys_of_join(const duckdb::LogicalOperator& join);
   [[nodiscard]] static std::string text_of_join(const duckdb::LogicalOperator& join);
   // Appends the session start and end to the input. Returns the index of the start column.
-  size_t add_session(const Session& session, Flow& input);
+  size_t add_session(const Session& session, NodeOutput& input);
 
   // ---- Aggregates
 
-  std::optional<Flow> aggregate(duckdb::LogicalAggregate& clause, Flow& input);
+  std::optional<NodeOutput> aggregate(duckdb::LogicalAggregate& clause, NodeOutput& input);
   // Detects queries that use only the rows with the highest count in each window of an aggregation.
   // Sets Node::greatest on that aggregation, so that it drops the other rows early.
   void find_greatest(const duckdb::LogicalOperator& clause);
   void note_greatest(const duckdb::LogicalComparisonJoin& join, const duckdb::Expression& value,
                      const duckdb::Expression& greatest);
   // The node and column that computed a value, before any projections that only copy it.
-  struct Origin {
+  struct ColumnOrigin {
     size_t node = 0;
     size_t column = 0;
-    bool operator==(const Origin&) const = default;
+    bool operator==(const ColumnOrigin&) const = default;
   };
-  [[nodiscard]] std::optional<Origin> origin_of(size_t node, size_t column) const;
-  [[nodiscard]] std::optional<Origin> origin_of(const duckdb::Expression& column) const;
-  [[nodiscard]] bool is_maximum(const Origin& greatest, const Origin& value) const;
+  [[nodiscard]] std::optional<ColumnOrigin> origin_of(size_t node, size_t column) const;
+  [[nodiscard]] std::optional<ColumnOrigin> origin_of(const duckdb::Expression& column) const;
+  [[nodiscard]] bool is_maximum(const ColumnOrigin& greatest, const ColumnOrigin& value) const;
   [[nodiscard]] bool joins_windows(const duckdb::LogicalComparisonJoin& join, size_t one,
                                    size_t other) const;
   [[nodiscard]] size_t uses_of(size_t node) const;
   // The following functions are the steps of aggregate().
-  void choose_window(const duckdb::LogicalAggregate& clause, Flow& input);
+  void choose_window(const duckdb::LogicalAggregate& clause, NodeOutput& input);
   [[nodiscard]] std::optional<TimeColumn> window_of(const duckdb::Expression& group) const;
-  [[nodiscard]] Expressions arrange_keys(const duckdb::LogicalAggregate& clause, const Flow& input,
-                                         Aggregation& aggregation) const;
-  void arrange_arguments(const duckdb::LogicalAggregate& clause, const Flow& input,
+  [[nodiscard]] Expressions arrange_keys(const duckdb::LogicalAggregate& clause,
+                                         const NodeOutput& input, Aggregation& aggregation) const;
+  void arrange_arguments(const duckdb::LogicalAggregate& clause, const NodeOutput& input,
                          Aggregation& aggregation, Expressions& arranged) const;
-  Flow arrange_result(duckdb::LogicalAggregate& clause, size_t node, size_t keys);
+  NodeOutput arrange_result(duckdb::LogicalAggregate& clause, size_t node, size_t keys);
 
   duckdb::Connection& connection_;
   duckdb::ClientContext& context_;
@@ -335,14 +337,14 @@ class Planner {
   const MakeQuery make_query_;
 
   WindowColumns times_;
-  Inherited inherited_;
+  SourceProperties inherited_;
   std::vector<Node> nodes_;
   // The index of each node by its signature, a text that describes what the node computes. Equal
   // subplans have equal signatures, and so are computed only once.
   std::map<std::string, size_t> known_;
-  std::map<const duckdb::LogicalOperator*, Flow> flows_;
+  std::map<const duckdb::LogicalOperator*, NodeOutput> flows_;
   std::vector<duckdb::LogicalOperator*> path_;  // the ancestors of the clause that is being planned
-  std::vector<Flow*> scans_;                    // the inputs of the plan's last query node
+  std::vector<NodeOutput*> scans_;              // the inputs of the plan's last query node
 };
 
 }  // namespace quorate::stream::kernel

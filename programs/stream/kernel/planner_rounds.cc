@@ -98,8 +98,9 @@ std::string versions_sql(const Table& table, size_t count, const std::set<size_t
   for (size_t column = 0; column + 2 < count; ++column) {
     columns += name(column) + ", ";
   }
-  const bool is_plain = table.options.contains("changes") && table.arrival != table.event_time &&
-                        std::ranges::count(table.computed, table.event_time, &Computed::name) == 0;
+  const bool is_plain =
+      table.options.contains("changes") && table.arrival != table.event_time &&
+      std::ranges::count(table.computed, table.event_time, &ComputedColumn::name) == 0;
   const std::string error =
       duckdb::Value(
           "a change of " + table.name + " has no timestamp of its own in the column " +
@@ -156,8 +157,8 @@ std::optional<int64_t> count_in(const duckdb::Expression& expression) {
   return value.GetValue<int64_t>();
 }
 
-std::optional<Planner::Flow> Planner::join(duckdb::LogicalOperator& clause) {
-  const std::vector<Flow*> inputs = flows_below(clause);
+std::optional<Planner::NodeOutput> Planner::join(duckdb::LogicalOperator& clause) {
+  const std::vector<NodeOutput*> inputs = flows_below(clause);
   if (inputs.size() == 1) {
     const size_t side = flows_.contains(clause.children[0].get()) ? 0 : 1;
     if (!is_linear(clause, side)) {
@@ -185,15 +186,15 @@ std::optional<Planner::Flow> Planner::join(duckdb::LogicalOperator& clause) {
   Node node = join_node(draft_of(clause), names_of(clause), text_of_join(clause));
   node.windows = {event_time_in(*inputs[0]), event_time_in(*inputs[1])};
   node.compares_all_pairs = compares_all_pairs(clause);
-  Flow flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
+  NodeOutput flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
   nodes_.push_back(std::move(node));
   forget_times(flow);
   return flow;
 }
 
-Planner::Flow Planner::lookup(duckdb::LogicalOperator& clause, const std::string& text) {
-  Draft draft = draft_of(clause);
-  Flow flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
+Planner::NodeOutput Planner::lookup(duckdb::LogicalOperator& clause, const std::string& text) {
+  QueryDraft draft = draft_of(clause);
+  NodeOutput flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
   if (draft.inputs[0].is_updating()) {
     flow = as_updating(flow);
   }
@@ -210,10 +211,10 @@ Planner::Flow Planner::lookup(duckdb::LogicalOperator& clause, const std::string
 // stream's rows, by sorting on an extra column with the row number. Otherwise DuckDB may return
 // them in the other table's order.
 std::shared_ptr<Query> Planner::lookup_in_order(duckdb::LogicalOperator& clause) {
-  Flow& input = *flows_below(clause)[0];
-  const Flow before = input;
+  NodeOutput& input = *flows_below(clause)[0];
+  const NodeOutput before = input;
   input.add(own_column(1), duckdb::LogicalType::BIGINT);
-  Draft draft = draft_of(clause);
+  QueryDraft draft = draft_of(clause);
   duckdb::vector<duckdb::BoundOrderByNode> orders;
   orders.emplace_back(duckdb::OrderType::ASCENDING, duckdb::OrderByNullType::NULLS_LAST,
                       std::move(names_of(input).back()));
@@ -224,11 +225,11 @@ std::shared_ptr<Query> Planner::lookup_in_order(duckdb::LogicalOperator& clause)
   return query_of(std::move(draft), names_of(clause));
 }
 
-Node Planner::join_node(Draft draft, Expressions columns, const std::string& text) {
+Node Planner::join_node(QueryDraft draft, Expressions columns, const std::string& text) {
   Node node;
   node.kind = Node::Kind::kJoin;
   node.text = text;
-  for (const Flow& input : draft.inputs) {
+  for (const NodeOutput& input : draft.inputs) {
     node.inputs.push_back(input.node);
   }
   node.query = query_of(std::move(draft), std::move(columns));
@@ -237,7 +238,7 @@ Node Planner::join_node(Draft draft, Expressions columns, const std::string& tex
 
 // Plans an ASOF JOIN of two streams. The join's output watermark never passes a left row that has
 // not been emitted yet. So later operators can still use the left time column as their event time.
-std::optional<Planner::Flow> Planner::as_of_join(duckdb::LogicalComparisonJoin& join) {
+std::optional<Planner::NodeOutput> Planner::as_of_join(duckdb::LogicalComparisonJoin& join) {
   const auto condition = std::find_if(join.conditions.begin(), join.conditions.end(),
                                       [this](const auto& one) { return matches_only_past(one); });
   if (condition == join.conditions.end() || !is_linear(join, 0)) {
@@ -249,13 +250,13 @@ std::optional<Planner::Flow> Planner::as_of_join(duckdb::LogicalComparisonJoin& 
                            : condition->GetRHS().Cast<duckdb::BoundColumnRefExpression>().Binding();
   Node node = table ? join_versions(join, *table)
                     : join_node(draft_of(join), names_of(join), text_of_join(join));
-  const std::vector<Flow*> inputs = flows_below(join);
+  const std::vector<NodeOutput*> inputs = flows_below(join);
   node.left_waits = true;
   node.windows = {event_time_at(left, *inputs[0]), event_time_at(right, *inputs[1])};
   if (node.windows[1].size > 0) {
     keep_newest(join, *inputs[1], node);
   }
-  Flow flow{nodes_.size(), join.GetColumnBindings(), join.types};
+  NodeOutput flow{nodes_.size(), join.GetColumnBindings(), join.types};
   nodes_.push_back(std::move(node));
   const TimeColumn time = *times_.of(left);
   forget_times(flow);
@@ -297,7 +298,7 @@ Node Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Table& ta
   const std::string text = text_of_join(join) + " with the versions of " + table.name;
   const bool is_usable =
       !is_volatile(join) && (join.join_type == JoinType::INNER || join.join_type == JoinType::LEFT);
-  const Flow& changes = flows_.at(join.children[1].get());
+  const NodeOutput& changes = flows_.at(join.children[1].get());
   Expressions names = names_of(changes);
   auto matches = duckdb::BoundComparisonExpression::Create(duckdb::ExpressionType::COMPARE_EQUAL,
                                                            std::move(names.back()),
@@ -324,7 +325,7 @@ Node Planner::join_versions(duckdb::LogicalComparisonJoin& join, const Table& ta
         "and has an equality for each column of the PRIMARY KEY",
         table.name);
   }
-  Draft draft = draft_of(join);
+  QueryDraft draft = draft_of(join);
   Expressions columns = names_of(join);
   for (auto& column : columns) {
     const auto binding = column->Cast<duckdb::BoundColumnRefExpression>().Binding();
@@ -361,13 +362,14 @@ void Planner::join_periods(duckdb::LogicalComparisonJoin& join, const Table& tab
       time = &condition;
     }
   }
-  const bool changes = std::ranges::any_of(flows_below(*join.children[0]), &Flow::is_updating);
+  const bool changes =
+      std::ranges::any_of(flows_below(*join.children[0]), &NodeOutput::is_updating);
   if (time == nullptr || (!changes && keys.size() == table.key.size()) ||
       time->GetLHS().GetReturnType() != duckdb::LogicalType::TIMESTAMP ||
       (join.join_type != JoinType::INNER && join.join_type != JoinType::LEFT)) {
     return;
   }
-  const Flow versions = flows_[&scan] = periods(scan, table);
+  const NodeOutput versions = flows_[&scan] = periods(scan, table);
   Expressions names = names_of(versions);
   time->RightReference() = std::move(names.end()[-3]);
   duckdb::JoinCondition until(time->GetLHS().Copy(), std::move(names.end()[-2]),
@@ -379,8 +381,8 @@ void Planner::join_periods(duckdb::LogicalComparisonJoin& join, const Table& tab
 // Returns the row versions of a changelog table, each with the period in which it was valid.
 // Deletions yield no row. The start and end of the period are the last two columns before the
 // retraction flag.
-Planner::Flow Planner::periods(duckdb::LogicalGet& scan, const Table& table) {
-  Flow flow = flows_.at(&scan);
+Planner::NodeOutput Planner::periods(duckdb::LogicalGet& scan, const Table& table) {
+  NodeOutput flow = flows_.at(&scan);
   const size_t count = flow.types.size();
   std::set<size_t> keys;
   Expressions values;
@@ -416,8 +418,8 @@ Planner::Flow Planner::periods(duckdb::LogicalGet& scan, const Table& table) {
 // Plans a join whose condition limits the distance between two event times. An inner join emits
 // matching pairs immediately. For each side of an outer join, a separate anti join emits the
 // unmatched rows once no match can arrive any more. The result is the union of these joins.
-Planner::Flow Planner::interval_join(duckdb::LogicalComparisonJoin& join,
-                                     const Interval& interval) {
+Planner::NodeOutput Planner::interval_join(duckdb::LogicalComparisonJoin& join,
+                                           const Interval& interval) {
   const JoinType type = join.join_type;
   const bool pads[] = {type == JoinType::LEFT || type == JoinType::OUTER,
                        type == JoinType::RIGHT || type == JoinType::OUTER};
@@ -434,8 +436,8 @@ Planner::Flow Planner::interval_join(duckdb::LogicalComparisonJoin& join,
       add_part(JoinType::ANTI, side == 1);
     }
   }
-  const Flow flow{parts.size() == 1 ? parts[0] : add_union(parts), join.GetColumnBindings(),
-                  join.types};
+  const NodeOutput flow{parts.size() == 1 ? parts[0] : add_union(parts), join.GetColumnBindings(),
+                        join.types};
   const TimeColumn times[] = {*times_.of(interval.columns[0]), *times_.of(interval.columns[1])};
   forget_times(flow);
   if (!pads[1]) {
@@ -449,7 +451,7 @@ Planner::Flow Planner::interval_join(duckdb::LogicalComparisonJoin& join,
 
 Node Planner::interval_node(duckdb::LogicalComparisonJoin& join, Interval interval, JoinType type,
                             bool is_swapped) {
-  Draft draft = draft_of(join);
+  QueryDraft draft = draft_of(join);
   auto& copy = draft.plan->Cast<duckdb::LogicalComparisonJoin>();
   copy.join_type = type;
   if (is_swapped) {
@@ -571,7 +573,7 @@ bool Planner::matches_only_past(const duckdb::JoinCondition& condition) const {
           (right->kind == TimeColumn::Kind::kEnd && !right->names_session()));
 }
 
-Window Planner::event_time_in(const Flow& input) const {
+Window Planner::event_time_in(const NodeOutput& input) const {
   const auto found = std::find_if(input.columns.begin(), input.columns.end(),
                                   [this](const auto& one) { return times_.is_event_time(one); });
   if (found == input.columns.end()) {
@@ -580,7 +582,7 @@ Window Planner::event_time_in(const Flow& input) const {
   return event_time_at(*found, input);
 }
 
-Window Planner::event_time_at(const duckdb::ColumnBinding& column, Flow input) const {
+Window Planner::event_time_at(const duckdb::ColumnBinding& column, NodeOutput input) const {
   return {.size = times_.is_event_time(column) ? times_.of(column)->size : 0,
           .column = input.add(column, duckdb::LogicalType::TIMESTAMP)};
 }
@@ -589,7 +591,7 @@ Window Planner::event_time_at(const duckdb::ColumnBinding& column, Flow input) c
 // that are older than the option `keep`, but retains these newest rows, because future left rows
 // can still match them. If the join has conditions besides keys and event time, older rows can
 // match too, so this function turns discarding off.
-void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow& right,
+void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const NodeOutput& right,
                           Node& node) const {
   Expressions columns = columns_of(right);
   std::string keys;
@@ -617,13 +619,13 @@ void Planner::keep_newest(const duckdb::LogicalComparisonJoin& join, const Flow&
       types, "SELECT " + names + " FROM (SELECT * FROM edge) QUALIFY row_number() OVER (" + keys +
                  " ORDER BY c" + std::to_string(node.windows[1].column) + " DESC NULLS LAST) = 1" +
                  (node.versions ? " AND NOT c" + std::to_string(right.types.size() - 1) : ""));
-  node.map = std::make_shared<Map>(
-      std::make_unique<Map::Body>(context_, Expressions(), std::move(columns)));
+  node.map = std::make_shared<FilterProject>(
+      std::make_unique<FilterProject::Body>(context_, Expressions(), std::move(columns)));
 }
 
 // Adds the node that finds sessions. A session is a sequence of rows with the same key, in which
 // each row follows the previous one within the gap.
-size_t Planner::add_session(const Session& session, Flow& input) {
+size_t Planner::add_session(const Session& session, NodeOutput& input) {
   const auto time = times_.of(session.time);
   if (!time || time->kind != TimeColumn::Kind::kEvent) {
     throw duckdb::BinderException(
@@ -770,7 +772,7 @@ bool is_rank(const duckdb::Expression& call) {
 
 // Records in `memory` which earlier rows the frame of a window function needs. Returns false if the
 // frame may include later rows.
-bool add_frame(const duckdb::BoundWindowExpression& call, Memory& memory) {
+bool add_frame(const duckdb::BoundWindowExpression& call, RowRetention& memory) {
   using duckdb::WindowBoundary;
   const WindowBoundary end = call.WindowEnd();
   if (end != WindowBoundary::CURRENT_ROW_RANGE && end != WindowBoundary::CURRENT_ROW_ROWS &&
@@ -796,7 +798,7 @@ bool add_frame(const duckdb::BoundWindowExpression& call, Memory& memory) {
 
 // Records in `memory` which earlier rows a window function of any kind needs. Returns false if the
 // function may need later rows, as lead() does.
-bool add_needs(const duckdb::BoundWindowExpression& call, Memory& memory) {
+bool add_needs(const duckdb::BoundWindowExpression& call, RowRetention& memory) {
   using Type = duckdb::ExpressionType;
   switch (call.GetExpressionType()) {
     case Type::WINDOW_AGGREGATE:
@@ -899,7 +901,7 @@ std::string title_of(const duckdb::LogicalOperator& clause, const duckdb::Logica
 
 }  // namespace
 
-Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
+Planner::NodeOutput Planner::update(duckdb::LogicalOperator& clause) {
   const std::vector<duckdb::LogicalOperator*> inputs = inputs_of(clause);
   switch (clause.type) {
     case ClauseType::LOGICAL_COMPARISON_JOIN:
@@ -926,11 +928,11 @@ Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
         // node.
         return flows_.at(&below);
       }
-      throw Obstacle{
+      throw NotStreamable{
           "ORDER BY needs all rows. Leave it out, add a LIMIT, or order by the event time"};
     default:
-      throw Obstacle{"the clause " + clause.GetName() +
-                     " needs all rows. Write it with joins, GROUP BY and window functions"};
+      throw NotStreamable{"the clause " + clause.GetName() +
+                          " needs all rows. Write it with joins, GROUP BY and window functions"};
   }
 }
 
@@ -938,7 +940,7 @@ Planner::Flow Planner::update(duckdb::LogicalOperator& clause) {
 // that hash to each row. The description of the clause's output in flows_ gets the hash column too.
 void Planner::add_keyed_input(duckdb::LogicalOperator& clause, const Expressions& keys,
                               Node& node) {
-  Flow& input = flows_.at(&clause);
+  NodeOutput& input = flows_.at(&clause);
   expand(input);
   Expressions values;
   for (const auto& key : keys) {
@@ -1024,7 +1026,7 @@ void Planner::never_expire(Node& node, bool grows) {
 
 // Adds the node that keeps the newest row of each key of a changing table.
 // REQUIRES: the last columns of `rows` are the key columns, followed by the deletion flag.
-Planner::Flow Planner::upsert(const Table& table, Flow rows) {
+Planner::NodeOutput Planner::upsert(const Table& table, NodeOutput rows) {
   Node node;
   node.kind = Node::Kind::kUpsert;
   node.text = "newest row of each key";
@@ -1044,9 +1046,9 @@ Planner::Flow Planner::upsert(const Table& table, Flow rows) {
   return rows;
 }
 
-Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Expressions& keys) {
+Planner::NodeOutput Planner::partitions(duckdb::LogicalOperator& clause, const Expressions& keys) {
   if (!are_repeatable(keys)) {
-    throw Obstacle{
+    throw NotStreamable{
         "the keys of GROUP BY, PARTITION BY and DISTINCT ON must be the same each time they are "
         "computed. Call get_key(), now() and functions in Python in a subquery, and use its "
         "column"};
@@ -1078,8 +1080,8 @@ Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Express
   if (keys.empty()) {
     never_expire(node, !node.keeps_result_only);
   }
-  Draft draft = draft_of(clause);
-  Flow result = node.keeps_result_only ? draft.inputs[0] : Flow();
+  QueryDraft draft = draft_of(clause);
+  NodeOutput result = node.keeps_result_only ? draft.inputs[0] : NodeOutput();
   const auto columns = clause.GetColumnBindings();
   for (size_t i = 0; i < columns.size(); ++i) {
     result.add(columns[i], clause.types[i]);
@@ -1098,8 +1100,9 @@ Planner::Flow Planner::partitions(duckdb::LogicalOperator& clause, const Express
 
 // Appends `node` to the plan, followed by a projection to the columns of `clause`. `result` lists
 // the node's output columns, without the retraction flag.
-Planner::Flow Planner::add_rounds(Node node, Flow result, duckdb::LogicalOperator& clause) {
-  Flow flow{0, clause.GetColumnBindings(), clause.types};
+Planner::NodeOutput Planner::add_rounds(Node node, NodeOutput result,
+                                        duckdb::LogicalOperator& clause) {
+  NodeOutput flow{0, clause.GetColumnBindings(), clause.types};
   if (node.is_updating) {
     result = as_updating(result);
     flow = as_updating(flow);
@@ -1169,7 +1172,7 @@ std::optional<duckdb::ColumnBinding> Planner::time_order(
   return column;
 }
 
-std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
+std::optional<Planner::NodeOutput> Planner::over(duckdb::LogicalOperator& clause) {
   const bool is_order = clause.type == ClauseType::LOGICAL_ORDER_BY;
   const auto column = time_order(is_order ? clause.Cast<duckdb::LogicalOrder>().orders
                                           : over_of(clause.expressions[0]).OrderBy());
@@ -1195,7 +1198,7 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
   if (keys.empty() || !is_live(clause)) {
     never_expire(node, node.memory.has_all && is_live(clause));
   }
-  Flow& input = flows_.at(clause.children[0].get());
+  NodeOutput& input = flows_.at(clause.children[0].get());
   const TimeColumn time = *times_.of(*column);
   node.windows = {{.column = input.add(*column, duckdb::LogicalType::TIMESTAMP)}};
   node.delay = time.kind == TimeColumn::Kind::kBegin ? time.size : 0;
@@ -1204,7 +1207,7 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
   const duckdb::ColumnBinding position = own_column(2);
   input.add(position, duckdb::LogicalType::BIGINT);
 
-  Draft draft = draft_of(clause);
+  QueryDraft draft = draft_of(clause);
   for (const auto& call : draft.plan->expressions) {
     if (counts_rows(over_of(call))) {  // break ties the same way in every run
       call->Cast<duckdb::BoundWindowExpression>().OrderByMutable().emplace_back(
@@ -1214,7 +1217,7 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
   }
   add_filter(draft.plan, position, duckdb::ExpressionType::COMPARE_GREATERTHANOREQUALTO, 0);
   node.query = query_of(std::move(draft), names_of(clause));
-  Flow flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
+  NodeOutput flow{nodes_.size(), clause.GetColumnBindings(), clause.types};
   nodes_.push_back(std::move(node));
   forget_times(flow);
   if (time.kind == TimeColumn::Kind::kEvent) {
@@ -1223,7 +1226,7 @@ std::optional<Planner::Flow> Planner::over(duckdb::LogicalOperator& clause) {
   return flow;
 }
 
-std::optional<Planner::Flow> Planner::limit(duckdb::LogicalLimit& clause) {
+std::optional<Planner::NodeOutput> Planner::limit(duckdb::LogicalLimit& clause) {
   using Type = duckdb::LimitNodeType;
   const bool has_offset = clause.offset_val.Type() == Type::CONSTANT_VALUE;
   if (inputs_of(clause)[0] != clause.children[0].get() ||
@@ -1231,7 +1234,7 @@ std::optional<Planner::Flow> Planner::limit(duckdb::LogicalLimit& clause) {
       (!has_offset && clause.offset_val.Type() != Type::UNSET)) {
     return std::nullopt;
   }
-  Flow flow = flows_.at(clause.children[0].get());
+  NodeOutput flow = flows_.at(clause.children[0].get());
   expand(flow);
   Node node;
   node.kind = Node::Kind::kLimit;
@@ -1245,15 +1248,15 @@ std::optional<Planner::Flow> Planner::limit(duckdb::LogicalLimit& clause) {
   return flow;
 }
 
-Planner::Flow Planner::updating_join(duckdb::LogicalOperator& clause) {
+Planner::NodeOutput Planner::updating_join(duckdb::LogicalOperator& clause) {
   const bool is_as_of = clause.type == ClauseType::LOGICAL_ASOF_JOIN;
   if (is_volatile(clause)) {
-    throw Obstacle{
+    throw NotStreamable{
         "a join that emits updates needs a deterministic condition. Compute non-deterministic "
         "values in a subquery"};
   }
   if (is_as_of) {
-    throw Obstacle{
+    throw NotStreamable{
         "an ASOF JOIN needs left.time >= right.time between event times, and left rows that do "
         "not change. If the right rows change, they must come directly from a table with a PRIMARY "
         "KEY and the option watermark"};

@@ -12,10 +12,10 @@
 
 namespace quorate::stream::kernel {
 
-Map::Map(std::unique_ptr<Body> body) : body_(std::move(body)) {}
-Map::~Map() = default;
+FilterProject::FilterProject(std::unique_ptr<Body> body) : body_(std::move(body)) {}
+FilterProject::~FilterProject() = default;
 
-Status Map::push(Batch& batch, const Visit& visit) {
+Status FilterProject::push(Batch& batch, const BatchVisitor& visit) {
   duckdb::DataChunk* output = nullptr;
   RETURN_IF_ERROR(guarded([&] { output = body_->run(batch.chunk()); }));
   if (output->size() == 0) {
@@ -174,9 +174,9 @@ void refuse_unsupported_calls(const duckdb::LogicalOperator& clause) {
   }
 }
 
-Map::Body::Body(duckdb::ClientContext& context,
-                duckdb::vector<duckdb::unique_ptr<duckdb::Expression>> conditions,
-                duckdb::vector<duckdb::unique_ptr<duckdb::Expression>> columns)
+FilterProject::Body::Body(duckdb::ClientContext& context,
+                          duckdb::vector<duckdb::unique_ptr<duckdb::Expression>> conditions,
+                          duckdb::vector<duckdb::unique_ptr<duckdb::Expression>> columns)
     : condition_(conditions.empty()
                      ? nullptr
                      : duckdb::BoundConjunctionExpression::Create(
@@ -199,10 +199,12 @@ Map::Body::Body(duckdb::ClientContext& context,
   output_.Initialize(context, types);
 }
 
-std::optional<size_t> Map::handed_on(size_t column) const { return body_->handed_on(column); }
-bool Map::is_volatile() const { return body_->is_volatile(); }
+std::optional<size_t> FilterProject::handed_on(size_t column) const {
+  return body_->handed_on(column);
+}
+bool FilterProject::is_volatile() const { return body_->is_volatile(); }
 
-std::optional<size_t> Map::Body::handed_on(size_t column) const {
+std::optional<size_t> FilterProject::Body::handed_on(size_t column) const {
   const duckdb::Expression& expression = *columns_[column];
   if (condition_ || expression.GetExpressionClass() != duckdb::ExpressionClass::BOUND_REF) {
     return std::nullopt;
@@ -210,7 +212,7 @@ std::optional<size_t> Map::Body::handed_on(size_t column) const {
   return expression.Cast<duckdb::BoundReferenceExpression>().Index();
 }
 
-duckdb::DataChunk* Map::Body::run(duckdb::DataChunk& input) {
+duckdb::DataChunk* FilterProject::Body::run(duckdb::DataChunk& input) {
   if (!is_volatile_) {
     return compute(input);
   }
@@ -219,7 +221,7 @@ duckdb::DataChunk* Map::Body::run(duckdb::DataChunk& input) {
   return output;
 }
 
-duckdb::DataChunk* Map::Body::compute(duckdb::DataChunk& input) {
+duckdb::DataChunk* FilterProject::Body::compute(duckdb::DataChunk& input) {
   duckdb::DataChunk* rows = &input;
   duckdb::DataChunk selected;
   if (condition_) {
@@ -273,7 +275,7 @@ void connect(duckdb::unique_ptr<duckdb::LogicalOperator>& plan, const Query::Bod
 
 }  // namespace
 
-Status Query::run(const std::vector<const Rows*>& inputs, const Visit& visit) const {
+Status Query::run(const std::vector<const Rows*>& inputs, const BatchVisitor& visit) const {
   Status result;
   const Status run = guarded([&] {
     // Execution consumes a plan, so each run needs a copy.
@@ -300,7 +302,7 @@ Status Query::run(const std::vector<const Rows*>& inputs, const Visit& visit) co
   return run;
 }
 
-Status with_window(Batch& batch, Time begin, Time end, const Visit& visit) {
+Status with_window(Batch& batch, Time begin, Time end, const BatchVisitor& visit) {
   Status result;
   const Status run = guarded([&] {
     auto types = batch.chunk().GetTypes();
@@ -324,7 +326,7 @@ Status with_window(Batch& batch, Time begin, Time end, const Visit& visit) {
   return run;
 }
 
-Status without_window(Batch& batch, const Visit& visit) {
+Status without_window(Batch& batch, const BatchVisitor& visit) {
   Status result;
   const Status run = guarded([&] {
     auto types = batch.chunk().GetTypes();
@@ -344,7 +346,7 @@ Status without_window(Batch& batch, const Visit& visit) {
   return run;
 }
 
-Status greatest_rows(Batch& batch, size_t column, int64_t& greatest, const Visit& visit) {
+Status greatest_rows(Batch& batch, size_t column, int64_t& greatest, const BatchVisitor& visit) {
   Status result;
   const Status run = guarded([&] {
     duckdb::UnifiedVectorFormat format;
@@ -370,7 +372,7 @@ Status greatest_rows(Batch& batch, size_t column, int64_t& greatest, const Visit
   return run;
 }
 
-Status without_times_after(Time limit, Batch& batch, size_t column, const Visit& visit) {
+Status without_times_after(Time limit, Batch& batch, size_t column, const BatchVisitor& visit) {
   const std::vector<Time> times = batch.times(column);
   if (std::none_of(times.begin(), times.end(), [limit](Time time) { return time > limit; })) {
     return visit(batch);
@@ -399,7 +401,8 @@ Status without_times_after(Time limit, Batch& batch, size_t column, const Visit&
   return run;
 }
 
-Status shifted(Batch& batch, const std::vector<size_t>& columns, Time shift, const Visit& visit) {
+Status shifted(Batch& batch, const std::vector<size_t>& columns, Time shift,
+               const BatchVisitor& visit) {
   Status result;
   const Status run = guarded([&] {
     duckdb::DataChunk rows;

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// The compiled clauses of a SQL query: Map, Chain and Query. Operators run them on batches of rows.
+// The compiled clauses of a SQL query: FilterProject, FilterProjectChain and Query. Operators run
+// them on batches of rows.
 #pragma once
 
 #include <algorithm>
@@ -14,17 +15,18 @@
 
 namespace quorate::stream::kernel {
 
-// Map: a filter and a projection. push() turns one input batch into one output batch, and passes
+// A filter and a projection. push() turns one input batch into one output batch, and passes
 // the output to `visit` unless it is empty.
-class Map {
+class FilterProject {
  public:
   struct Body;
-  explicit Map(std::unique_ptr<Body> body);
-  ~Map();
+  explicit FilterProject(std::unique_ptr<Body> body);
+  ~FilterProject();
 
-  [[nodiscard]] Status push(Batch& batch, const Visit& visit);
+  [[nodiscard]] Status push(Batch& batch, const BatchVisitor& visit);
   // If the output column `column` is a plain copy of an input column, returns the index of that
-  // input column. Returns nullopt if the output column is computed, or if this Map filters rows.
+  // input column. Returns nullopt if the output column is computed, or if this FilterProject
+  // filters rows.
   [[nodiscard]] std::optional<size_t> handed_on(size_t column) const;
   [[nodiscard]] bool is_volatile() const;
 
@@ -32,25 +34,28 @@ class Map {
   const std::unique_ptr<Body> body_;
 };
 
-// Chain: runs several Map objects in sequence. The output of each is the input of the next.
-class Chain {
+// Runs several FilterProject objects in sequence. The output of each is the input of the next.
+class FilterProjectChain {
  public:
-  Chain() = default;
-  explicit Chain(std::vector<std::shared_ptr<Map>> maps) : maps_(std::move(maps)) {}
-  [[nodiscard]] Status push(Batch& batch, const Visit& visit) const {
+  FilterProjectChain() = default;
+  explicit FilterProjectChain(std::vector<std::shared_ptr<FilterProject>> maps)
+      : maps_(std::move(maps)) {}
+  [[nodiscard]] Status push(Batch& batch, const BatchVisitor& visit) const {
     return push(0, batch, visit);
   }
-  [[nodiscard]] bool is_volatile() const { return std::ranges::any_of(maps_, &Map::is_volatile); }
+  [[nodiscard]] bool is_volatile() const {
+    return std::ranges::any_of(maps_, &FilterProject::is_volatile);
+  }
 
  private:
-  [[nodiscard]] Status push(size_t first, Batch& batch, const Visit& visit) const {
+  [[nodiscard]] Status push(size_t first, Batch& batch, const BatchVisitor& visit) const {
     if (first == maps_.size()) {
       return visit(batch);
     }
     return maps_[first]->push(batch, [&](Batch& result) { return push(first + 1, result, visit); });
   }
 
-  std::vector<std::shared_ptr<Map>> maps_;
+  std::vector<std::shared_ptr<FilterProject>> maps_;
 };
 
 // A SQL query over all rows of one window. It runs the clauses that cannot work batch by batch,
@@ -63,7 +68,7 @@ class Query {
 
   // Returns an empty row buffer for each input of the query. Fill them and pass them to run().
   [[nodiscard]] std::vector<Rows> make_inputs() const;
-  [[nodiscard]] Status run(const std::vector<const Rows*>& inputs, const Visit& visit) const;
+  [[nodiscard]] Status run(const std::vector<const Rows*>& inputs, const BatchVisitor& visit) const;
 
  private:
   const std::unique_ptr<Body> body_;
@@ -71,21 +76,21 @@ class Query {
 
 // Calls `visit` with the batch plus two appended columns, which hold the window bounds `begin` and
 // `end`.
-[[nodiscard]] Status with_window(Batch& batch, Time begin, Time end, const Visit& visit);
+[[nodiscard]] Status with_window(Batch& batch, Time begin, Time end, const BatchVisitor& visit);
 // A pre-filter for queries that want only the groups with the highest count. Updates `greatest`,
 // the running maximum of the BIGINT column `column`, with this batch. Then calls `visit` with the
 // rows whose value in that column equals `greatest`.
 [[nodiscard]] Status greatest_rows(Batch& batch, size_t column, int64_t& greatest,
-                                   const Visit& visit);
+                                   const BatchVisitor& visit);
 // Calls `visit` with the batch minus its last two columns, which are the window's start and end.
-[[nodiscard]] Status without_window(Batch& batch, const Visit& visit);
+[[nodiscard]] Status without_window(Batch& batch, const BatchVisitor& visit);
 // Calls `visit` with a version of the batch that has NULL in `column` wherever the timestamp is
 // later than `limit`.
 [[nodiscard]] Status without_times_after(Time limit, Batch& batch, size_t column,
-                                         const Visit& visit);
+                                         const BatchVisitor& visit);
 // Calls `visit` with a version of the batch in which `shift` is added to the given timestamp
 // columns.
 [[nodiscard]] Status shifted(Batch& batch, const std::vector<size_t>& columns, Time shift,
-                             const Visit& visit);
+                             const BatchVisitor& visit);
 
 }  // namespace quorate::stream::kernel

@@ -34,7 +34,7 @@ void refuse_unsupported_calls(const duckdb::LogicalOperator& clause);
 // columns.
 void give_whole_columns(duckdb::LogicalOperator& clause);
 
-struct Map::Body {
+struct FilterProject::Body {
  public:
   // Keeps the rows for which all conditions are true, and computes the columns for them. The
   // expressions refer to columns of the input by number.
@@ -68,8 +68,8 @@ struct RowFormat::Body {
   return RowFormat(std::make_shared<const RowFormat::Body>(RowFormat::Body{std::move(types)}));
 }
 
-// The keys and aggregate functions of one GROUP BY. The Groups objects, which hold the aggregate
-// states of the individual windows, all share this description.
+// The keys and aggregate functions of one GROUP BY. The GroupStates objects, which hold the
+// aggregate states of the individual windows, all share this description.
 struct Aggregation {
   duckdb::ClientContext& context;
   duckdb::vector<duckdb::LogicalType> keys;  // at least one; a constant if there is no GROUP BY

@@ -32,7 +32,7 @@ Status append_batch(Batch& batch, std::string& bytes) {
   });
 }
 
-Status each_batch(std::string_view bytes, const Visit& visit) {
+Status each_batch(std::string_view bytes, const BatchVisitor& visit) {
   for (Reader reader(bytes); reader.left() > 0;) {
     std::string one(reader.bytes());
     if (!reader.ok()) {

@@ -18,7 +18,7 @@ namespace quorate::stream::kernel {
 // Appends the batch to `bytes` in a lossless encoding.
 [[nodiscard]] Status append_batch(Batch& batch, std::string& bytes);
 // Visits the batches that append_batch() has put into these bytes.
-[[nodiscard]] Status each_batch(std::string_view bytes, const Visit& visit);
+[[nodiscard]] Status each_batch(std::string_view bytes, const BatchVisitor& visit);
 
 struct RowFiles {
   std::string path = {};                   // the file, or the directory for partitioned output

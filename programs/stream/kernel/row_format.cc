@@ -137,7 +137,7 @@ std::vector<Number> values_in(const duckdb::Vector& column, size_t rows) {
   return all;
 }
 
-Status with_column(Batch& batch, const duckdb::Vector& column, const Visit& visit) {
+Status with_column(Batch& batch, const duckdb::Vector& column, const BatchVisitor& visit) {
   duckdb::DataChunk rows;
   RETURN_IF_ERROR(guarded([&] {
     auto types = batch.chunk().GetTypes();
@@ -156,7 +156,7 @@ Status with_column(Batch& batch, const duckdb::Vector& column, const Visit& visi
 
 size_t RowFormat::columns() const { return body_->types.size(); }
 
-Status RowFormat::encode(const Batch& batch, const EachRow& visit) const {
+Status RowFormat::encode(const Batch& batch, const RowCallback& visit) const {
   return guarded([&] {
     std::vector<std::unique_ptr<ColumnEncoder>> encoders;
     for (size_t column = 0; column < columns(); ++column) {
@@ -174,7 +174,8 @@ Status RowFormat::encode(const Batch& batch, const EachRow& visit) const {
   });
 }
 
-Status RowFormat::decode(const std::vector<std::string_view>& rows, const Visit& visit) const {
+Status RowFormat::decode(const std::vector<std::string_view>& rows,
+                         const BatchVisitor& visit) const {
   for (size_t first = 0; first < rows.size(); first += kBatchRowsMax) {
     const size_t count = std::min(kBatchRowsMax, rows.size() - first);
     duckdb::DataChunk chunk;
@@ -236,7 +237,7 @@ std::optional<duckdb::Value> adjusted_sum(const duckdb::Value& before, const duc
 }  // namespace
 
 Result<std::string> adjust_sums(const RowFormat& format, const std::vector<size_t>& sums,
-                                const SumChange& change) {
+                                const AggregateDelta& change) {
   std::string result;
   if (change.before.size() != 1 || change.added.size() > 1 || change.removed.size() > 1) {
     return result;
@@ -272,7 +273,8 @@ Result<std::string> adjust_sums(const RowFormat& format, const std::vector<size_
   return result;
 }
 
-Status encode_keys(const Batch& batch, const std::vector<size_t>& columns, const EachRow& visit) {
+Status encode_keys(const Batch& batch, const std::vector<size_t>& columns,
+                   const RowCallback& visit) {
   return guarded([&] {
     duckdb::DataChunk values;
     for (const size_t column : columns) {
@@ -308,12 +310,12 @@ std::vector<bool> flags_in(const Batch& batch, size_t column) {
   return values_in<bool, bool>(batch.chunk().data[column], batch.rows());
 }
 
-Status with_flag(Batch& batch, bool flag, const Visit& visit) {
+Status with_flag(Batch& batch, bool flag, const BatchVisitor& visit) {
   return with_column(
       batch, duckdb::Vector(duckdb::Value::BOOLEAN(flag), duckdb::count_t(batch.rows())), visit);
 }
 
-Status with_numbers(Batch& batch, int64_t first, const Visit& visit) {
+Status with_numbers(Batch& batch, int64_t first, const BatchVisitor& visit) {
   duckdb::Vector numbers(duckdb::LogicalType::BIGINT, batch.rows());
   for (size_t row = 0; row < batch.rows(); ++row) {
     duckdb::FlatVector::GetDataMutable<int64_t>(numbers)[row] = first + static_cast<int64_t>(row);

@@ -14,7 +14,7 @@
 namespace quorate::stream::kernel {
 
 // Receives the index of a row in its batch, and its encoding, which is valid during the call.
-using EachRow = std::function<void(size_t row, std::string_view bytes)>;
+using RowCallback = std::function<void(size_t row, std::string_view bytes)>;
 
 class RowFormat {
  public:
@@ -23,8 +23,9 @@ class RowFormat {
   explicit RowFormat(std::shared_ptr<const Body> body) : body_(std::move(body)) {}
 
   // REQUIRES: the batch begins with the columns of the format. Additional columns are ignored.
-  [[nodiscard]] Status encode(const Batch& batch, const EachRow& visit) const;
-  [[nodiscard]] Status decode(const std::vector<std::string_view>& rows, const Visit& visit) const;
+  [[nodiscard]] Status encode(const Batch& batch, const RowCallback& visit) const;
+  [[nodiscard]] Status decode(const std::vector<std::string_view>& rows,
+                              const BatchVisitor& visit) const;
 
   [[nodiscard]] size_t columns() const;
 
@@ -32,9 +33,9 @@ class RowFormat {
   std::shared_ptr<const Body> body_;
 };
 
-// SumChange: the input for updating the aggregates of one GROUP BY group incrementally. It holds
+// The input for updating the aggregates of one GROUP BY group incrementally. It holds
 // encoded aggregate results for the previous rows, for the added rows and for the removed rows.
-struct SumChange {
+struct AggregateDelta {
   std::vector<std::string_view> before;
   std::vector<std::string_view> added;
   std::vector<std::string_view> removed;
@@ -45,12 +46,12 @@ struct SumChange {
 // may have become NULL (as it does when its last non-NULL value is removed).
 [[nodiscard]] Result<std::string> adjust_sums(const RowFormat& format,
                                               const std::vector<size_t>& sums,
-                                              const SumChange& change);
+                                              const AggregateDelta& change);
 
 // Encodes the given columns of each row as a key. Values that GROUP BY considers equal get the same
 // bytes.
 [[nodiscard]] Status encode_keys(const Batch& batch, const std::vector<size_t>& columns,
-                                 const EachRow& visit);
+                                 const RowCallback& visit);
 // Returns for each row the combined hash of its first `columns` columns.
 [[nodiscard]] std::vector<uint64_t> hashes_of_first(const Batch& batch, size_t columns);
 // The values of a column of UBIGINT or BOOLEAN. NULL is zero or false.
@@ -59,7 +60,7 @@ struct SumChange {
 
 // These append a column to the batch and pass the result to `visit`. with_flag() appends the
 // constant `flag`. with_numbers() appends consecutive BIGINTs that start at `first`.
-[[nodiscard]] Status with_flag(Batch& batch, bool flag, const Visit& visit);
-[[nodiscard]] Status with_numbers(Batch& batch, int64_t first, const Visit& visit);
+[[nodiscard]] Status with_flag(Batch& batch, bool flag, const BatchVisitor& visit);
+[[nodiscard]] Status with_numbers(Batch& batch, int64_t first, const BatchVisitor& visit);
 
 }  // namespace quorate::stream::kernel

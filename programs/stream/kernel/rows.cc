@@ -87,7 +87,7 @@ Status Rows::push(Batch& batch) {
   return guarded([&] { rows_->Append(batch.chunk()); });
 }
 
-Status Rows::each(const Visit& visit) const {
+Status Rows::each(const BatchVisitor& visit) const {
   Status result;
   const Status scan = guarded([&] {
     duckdb::ColumnDataScanState state;
@@ -147,17 +147,17 @@ Status Rows::remove(const Pick& pick, Rows& removed) {
 }
 
 // Copies the rows that the snapshot must contain, so that another thread can serialize them later.
-Result<Snapshot> Rows::snapshot(Scope scope) {
-  const bool is_whole = scope == Scope::kAll || is_new_;
+Result<Snapshot> Rows::snapshot(SnapshotScope scope) {
+  const bool is_whole = scope == SnapshotScope::kAll || is_new_;
   const uint64_t first = is_whole ? 0 : saved_;
   std::shared_ptr<const ColumnDataCollection> rows;
-  if (scope != Scope::kNothing && count() > first) {
+  if (scope != SnapshotScope::kNothing && count() > first) {
     RETURN_IF_ERROR(guarded([&] { rows.reset(rows_from(*rows_, first).release()); }));
   }
   auto removals = std::exchange(removals_, {});
   is_new_ = false;
   saved_ = count();
-  if (scope == Scope::kNothing) {
+  if (scope == SnapshotScope::kNothing) {
     return Snapshot([] { return Result<std::string>(std::string()); });
   }
   if (is_whole) {
@@ -177,7 +177,7 @@ Result<Snapshot> Rows::snapshot(Scope scope) {
   });
 }
 
-Status Rows::import(const Pieces& pieces) {
+Status Rows::import(const SnapshotChain& pieces) {
   return guarded([&] {
     std::vector<duckdb::unique_ptr<ColumnDataCollection>> parts;
     std::vector<uint64_t> numbers;  // the surviving rows, numbered across all parts

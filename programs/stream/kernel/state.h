@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Operator state that can be checkpointed and merged: Rows (raw rows) and Groups (aggregates by
-// key).
+// Operator state that can be checkpointed and merged: Rows (raw rows) and GroupStates (aggregates
+// by key).
 //
 // For a checkpoint, both classes return a snapshot, which another thread serializes while the state
 // keeps changing. The bytes can be imported in any process. An import merges with the existing
@@ -30,10 +30,10 @@ class ColumnDataCollection;
 
 namespace quorate::stream::kernel {
 
-using Visit = std::function<Status(Batch&)>;
+using BatchVisitor = std::function<Status(Batch&)>;
 
 // A producer of batches: calls `visit` for each of them.
-using Produce = std::function<Status(const Visit& visit)>;
+using Produce = std::function<Status(const BatchVisitor& visit)>;
 
 // Returns the error for a job that has exceeded its memory limit.
 [[nodiscard]] inline Status no_memory() {
@@ -42,7 +42,7 @@ using Produce = std::function<Status(const Visit& visit)>;
 
 // Selects what a snapshot contains: the full state, the changes since the previous snapshot, or
 // nothing. A kNothing snapshot still counts as the previous snapshot for the next kChanges.
-enum class Scope : uint8_t { kAll, kChanges, kNothing };
+enum class SnapshotScope : uint8_t { kAll, kChanges, kNothing };
 
 // A function that serializes the state as it was at a checkpoint barrier. It is called once, on any
 // thread, and must return before the engine is destroyed.
@@ -50,7 +50,7 @@ using Snapshot = std::function<Result<std::string>()>;
 
 // A full snapshot and the incremental snapshots after it, oldest first. If several of these
 // "pieces" are full snapshots, everything before the last full one is ignored.
-using Pieces = std::vector<std::string_view>;
+using SnapshotChain = std::vector<std::string_view>;
 
 class Rows {
  public:
@@ -63,16 +63,16 @@ class Rows {
   [[nodiscard]] size_t count() const;
   [[nodiscard]] size_t bytes() const;
   [[nodiscard]] Status push(Batch& batch);
-  [[nodiscard]] Status each(const Visit& visit) const;
+  [[nodiscard]] Status each(const BatchVisitor& visit) const;
   void clear();
   // remove() moves the rows that `pick` selects into `removed`. `pick` is called for each batch,
   // and must return the indexes of the selected rows in ascending order.
   using Pick = std::function<std::vector<uint32_t>(const Batch&)>;
   [[nodiscard]] Status remove(const Pick& pick, Rows& removed);
 
-  [[nodiscard]] Result<Snapshot> snapshot(Scope scope);
+  [[nodiscard]] Result<Snapshot> snapshot(SnapshotScope scope);
   // Adds the rows of these snapshots. The next snapshot includes them as changes.
-  [[nodiscard]] Status import(const Pieces& pieces);
+  [[nodiscard]] Status import(const SnapshotChain& pieces);
 
   [[nodiscard]] duckdb::ColumnDataCollection& collection() const { return *rows_; }
 
@@ -92,18 +92,18 @@ class StateTable;
 // Formats the keys of a row for display. Returns "" if there is no GROUP BY.
 [[nodiscard]] std::string key_of(const Aggregation& aggregation, const Batch& batch, size_t row);
 
-// Returns an empty collection for the rows of Groups::finish().
+// Returns an empty collection for the rows of GroupStates::finish().
 [[nodiscard]] Rows results_of(const Aggregation& aggregation);
 
-// Merges intermediate aggregate states, as produced by Groups::drain(), by group key. First calls
-// `results` with each group's keys and final values. Then calls `states` with the merged
+// Merges intermediate aggregate states, as produced by GroupStates::drain(), by group key. First
+// calls `results` with each group's keys and final values. Then calls `states` with the merged
 // intermediate states.
 [[nodiscard]] Status merge_states(const Aggregation& aggregation, const Produce& states_in_order,
-                                  const Visit& results, const Visit& states);
+                                  const BatchVisitor& results, const BatchVisitor& states);
 
-// Groups: the aggregate states of a GROUP BY for one window, or for one pane (a slice of time that
+// The aggregate states of a GROUP BY for one window, or for one pane (a slice of time that
 // several sliding windows share).
-class Groups {
+class GroupStates {
  public:
   // Groups are hash-partitioned into this many parts, which can be merged one at a time.
   static constexpr size_t kParts = 64;
@@ -116,11 +116,11 @@ class Groups {
 
   // `expected` estimates the number of groups. `is_shared` is true for a time slice that several
   // sliding windows share; if such a slice is large, it is hash-partitioned in advance for merging.
-  explicit Groups(std::shared_ptr<const Aggregation> aggregation, size_t expected = 0,
-                  bool is_shared = false);
-  ~Groups();
-  Groups(Groups&&) noexcept;
-  Groups& operator=(Groups&&) noexcept;
+  explicit GroupStates(std::shared_ptr<const Aggregation> aggregation, size_t expected = 0,
+                       bool is_shared = false);
+  ~GroupStates();
+  GroupStates(GroupStates&&) noexcept;
+  GroupStates& operator=(GroupStates&&) noexcept;
 
   // Returns the number of groups that have received rows since the last snapshot.
   [[nodiscard]] size_t groups() const;
@@ -131,7 +131,7 @@ class Groups {
   // functions, and the results of their FILTER clauses, in this order.
   [[nodiscard]] Status push(Batch& batch);
   // Merges a copy of the hash partitions [first, end) of `other` into this object.
-  [[nodiscard]] Status merge(Groups& other, size_t first = 0, size_t end = kParts);
+  [[nodiscard]] Status merge(GroupStates& other, size_t first = 0, size_t end = kParts);
   // Splits the groups into their hash partitions in advance. Without this call, the first merge()
   // of a range of partitions does the splitting. divide() may run on another thread if no other
   // thread uses the object meanwhile.
@@ -144,19 +144,19 @@ class Groups {
   // fast. It may run on another thread if no other thread uses the object meanwhile.
   [[nodiscard]] Status gather();
   // Visits the final rows: the keys of each group, followed by its aggregate values.
-  [[nodiscard]] Status finish(const Visit& visit);
+  [[nodiscard]] Status finish(const BatchVisitor& visit);
 
   // Like finish(), but visits the intermediate state of each aggregate instead of its value. For a
   // DISTINCT aggregate, `select` receives batches of group keys and values, and returns the rows to
   // include. The caller uses it to leave out values that it has counted before.
   using Select = std::function<std::vector<uint32_t>(size_t function, const Batch& values)>;
-  [[nodiscard]] Status drain(const Select& select, const Visit& visit);
+  [[nodiscard]] Status drain(const Select& select, const BatchVisitor& visit);
   // Estimates the memory usage without waiting for other threads.
   [[nodiscard]] size_t bytes() const;
 
-  [[nodiscard]] Snapshot snapshot(Scope scope);
+  [[nodiscard]] Snapshot snapshot(SnapshotScope scope);
   // Adds the groups of these snapshots. The next snapshot includes them as changes.
-  [[nodiscard]] Status import(const Pieces& pieces);
+  [[nodiscard]] Status import(const SnapshotChain& pieces);
 
  private:
   struct Tables {
@@ -167,8 +167,8 @@ class Groups {
     std::unique_ptr<StateTable> main;
     std::vector<std::unique_ptr<StateTable>> distinct;  // one for each DISTINCT aggregate
   };
-  struct Changes;
-  struct Saved;
+  struct ChangedGroups;
+  struct SavedGroups;
   [[nodiscard]] Tables make_tables() const;
   // Merges all hash tables into the main table and returns it. REQUIRES: saved_->mutex is held.
   StateTable& complete(const Select& select);
@@ -178,8 +178,9 @@ class Groups {
   bool is_new_ = true;              // no snapshot has been taken yet
   size_t moved_ = 0;                // total rows that snapshots have moved out of fresh_
   mutable size_t saved_bytes_ = 0;  // last known size of saved_
-  std::shared_ptr<Saved> saved_;    // state up to the last snapshot; shared with pending snapshots
-  Tables fresh_;                    // changes since the last snapshot
+  std::shared_ptr<SavedGroups>
+      saved_;     // state up to the last snapshot; shared with pending snapshots
+  Tables fresh_;  // changes since the last snapshot
 };
 
 }  // namespace quorate::stream::kernel

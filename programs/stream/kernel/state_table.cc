@@ -21,19 +21,19 @@ duckdb::unique_ptr<ColumnDataCollection> make_collection(duckdb::ClientContext& 
   return duckdb::make_uniq<ColumnDataCollection>(duckdb::Allocator::Get(context), types);
 }
 
-// Sorter: distributes rows over Groups::kParts partitions ("parts") by the hash of their key. Rows
+// Distributes rows over GroupStates::kParts partitions ("parts") by the hash of their key. Rows
 // with the same key may be reordered.
-class Sorter final : public duckdb::PartitionedColumnData {
+class HashPartitioner final : public duckdb::PartitionedColumnData {
  public:
   // `parts` are the existing hash partitions, to which the rows are appended. The list may be
   // empty.
-  Sorter(duckdb::ClientContext& client, const StateTable::Types& columns, size_t group_keys,
-         StateTable::Collections parts)
+  HashPartitioner(duckdb::ClientContext& client, const StateTable::Types& columns,
+                  size_t group_keys, StateTable::Collections parts)
       : PartitionedColumnData(duckdb::PartitionedColumnDataType::RADIX, client, columns),
         keys_(group_keys) {
     std::iota(keys_.begin(), keys_.end(), 0);
     partitions = std::move(parts);
-    while (partitions.size() < Groups::kParts) {
+    while (partitions.size() < GroupStates::kParts) {
       partitions.push_back(make_collection(client, columns));
     }
   }
@@ -57,7 +57,7 @@ class Sorter final : public duckdb::PartitionedColumnData {
       part->InitializeAppend(*state.partition_append_states.back());
       state.partition_buffers.push_back(CreatePartitionBuffer());
     }
-    state.fixed_partition_entries.resize(Groups::kParts);
+    state.fixed_partition_entries.resize(GroupStates::kParts);
   }
 
   // Chooses a row's partition by the middle bits of its hash. All rows of a partition share those
@@ -66,10 +66,10 @@ class Sorter final : public duckdb::PartitionedColumnData {
     rows.Hash(keys_, hashes_);
     duckdb::UnaryExecutor::Execute<duckdb::hash_t, duckdb::idx_t>(
         hashes_, state.partition_indices,
-        [](duckdb::hash_t hash) { return (hash >> 40) % Groups::kParts; });
+        [](duckdb::hash_t hash) { return (hash >> 40) % GroupStates::kParts; });
   }
 
-  [[nodiscard]] duckdb::idx_t MaxPartitionIndex() const override { return Groups::kParts - 1; }
+  [[nodiscard]] duckdb::idx_t MaxPartitionIndex() const override { return GroupStates::kParts - 1; }
   [[nodiscard]] duckdb::idx_t BufferSize() const override { return 256; }
 
   duckdb::vector<duckdb::idx_t> keys_;
@@ -145,7 +145,7 @@ void StateTable::merge(StateTable& other, size_t first, size_t end) {
   if (other.empty()) {
     return;
   }
-  const bool is_whole = first == 0 && end == Groups::kParts;
+  const bool is_whole = first == 0 && end == GroupStates::kParts;
   const Collections& rows = is_whole ? other.exported() : other.parts();
   for (size_t i = first; i < std::min(end, rows.size()); ++i) {
     combine(*rows[i]);
@@ -257,7 +257,7 @@ duckdb::unique_ptr<ColumnDataCollection> StateTable::export_states(HashTable& ta
 // REQUIRES: the keys in `rows` are unique. Partitioning could swap two rows with the same key, and
 // some aggregates must merge the states of a key in their original order.
 void StateTable::add_parts(const ColumnDataCollection& rows) {
-  exported_ = Sorter(context_, rows.Types(), group_keys_, std::move(exported_)).sort(rows);
+  exported_ = HashPartitioner(context_, rows.Types(), group_keys_, std::move(exported_)).sort(rows);
 }
 
 // A key has one row in exported_ for each time that it was moved out of the hash table. Merges

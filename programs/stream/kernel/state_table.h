@@ -42,8 +42,8 @@ class StateTable {
   // saved or merged, and returns them. They still belong to this table.
   [[nodiscard]] const Collections& exported();
   [[nodiscard]] Types exported_types();
-  // Like exported(), but partitioned into Groups::kParts collections. The table stays partitioned
-  // from now on.
+  // Like exported(), but partitioned into GroupStates::kParts collections. The table stays
+  // partitioned from now on.
   const Collections& parts();
   // Copies rows in the format of exported() into this table. Unlike combine(), this may postpone
   // merging the rows that have equal keys.
@@ -72,7 +72,7 @@ class StateTable {
   using HashTable = duckdb::GroupedAggregateHashTable;
 
   void open(size_t expected = 0);
-  [[nodiscard]] bool has_parts() const { return exported_.size() == Groups::kParts; }
+  [[nodiscard]] bool has_parts() const { return exported_.size() == GroupStates::kParts; }
   [[nodiscard]] size_t exported_rows() const;
   void export_table();
   [[nodiscard]] duckdb::unique_ptr<duckdb::ColumnDataCollection> export_states(

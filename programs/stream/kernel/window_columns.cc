@@ -58,9 +58,9 @@ Time floor_to(Time time, Time length) {
   return time - (rest < 0 ? rest + length : rest);
 }
 
-// Length: caches the conversion of a window size to microseconds. The size is constant, but DuckDB
+// Caches the conversion of a window size to microseconds. The size is constant, but DuckDB
 // passes it with each row.
-class Length {
+class WindowSizeCache {
  public:
   Time of(interval_t interval) {
     const bool is_known = time_ != 0 && interval.micros == last_.micros &&
@@ -111,7 +111,7 @@ void window_begin(DataChunk& input, ExpressionState&, Vector& result) {
     result.Reference(duckdb::Value::TIMESTAMP(*begin), duckdb::count_t(input.size()));
     return;
   }
-  Length slide;
+  WindowSizeCache slide;
   Time begin = 0;
   Time end = 0;
   duckdb::BinaryExecutor::Execute<timestamp_t, interval_t, timestamp_t>(
@@ -129,7 +129,7 @@ void window_begin(DataChunk& input, ExpressionState&, Vector& result) {
 }
 
 void window_end(DataChunk& input, ExpressionState&, Vector& result) {
-  Length size;
+  WindowSizeCache size;
   duckdb::BinaryExecutor::Execute<timestamp_t, interval_t, timestamp_t>(
       input.data[0], input.data[1], result, [&](timestamp_t begin, interval_t interval) {
         const Time length = size.of(interval);
@@ -433,9 +433,9 @@ bool WindowColumns::are_apart(duckdb::LogicalOperator& clause, const IsInput& is
   }
 }
 
-std::optional<Shift> shift_of(const duckdb::Expression& expression) {
+std::optional<ShiftedColumn> shift_of(const duckdb::Expression& expression) {
   if (const auto* column = column_of(expression)) {
-    return Shift{*column};
+    return ShiftedColumn{*column};
   }
   const auto* const sum = call_of(expression, "+");
   const auto* const call = sum ? sum : call_of(expression, "-");

@@ -83,11 +83,11 @@ class WindowColumns {
                                                              const char* name);
 
 // A timestamp column plus a constant offset.
-struct Shift {
+struct ShiftedColumn {
   duckdb::ColumnBinding column;
   Time length = 0;
 };
-[[nodiscard]] std::optional<Shift> shift_of(const duckdb::Expression& expression);
+[[nodiscard]] std::optional<ShiftedColumn> shift_of(const duckdb::Expression& expression);
 
 // tumble() and hop() add a filter that drops rows without a timestamp. If the expression is that
 // filter, returns the column that it checks. Otherwise returns null.

@@ -10,7 +10,7 @@
 
 namespace quorate::stream {
 
-kernel::Groups& AggregateOperator::pane(Time begin) {
+kernel::GroupStates& AggregateOperator::pane(Time begin) {
   const auto found = panes_.find(begin);
   if (found != panes_.end()) {
     return found->second;
@@ -118,14 +118,14 @@ Status AggregateOperator::on_time(Time time) {
 }
 
 void AggregateOperator::begin_gathering(Time begin) {
-  gathering_ = std::make_unique<Gathering>(Gathering{begin, std::move(pane(begin)), {}});
+  gathering_ = std::make_unique<MergingWindow>(MergingWindow{begin, std::move(pane(begin)), {}});
   panes_.erase(begin);
   gathering_->done =
       std::async(std::launch::async, [groups = &gathering_->groups] { return groups->gather(); });
 }
 
 Status AggregateOperator::finish_gathered() {
-  const std::unique_ptr<Gathering> window = std::move(gathering_);
+  const std::unique_ptr<MergingWindow> window = std::move(gathering_);
   RETURN_IF_ERROR(window->done.get());
   return finish(window->groups, window->begin);
 }
@@ -145,23 +145,23 @@ Status AggregateOperator::on_catch_up() {
 }
 
 void AggregateOperator::begin_closing(Time begin) {
-  closing_.emplace(Closing{.begin = begin, .results = kernel::results_of(*aggregation_)});
+  closing_.emplace(ClosingWindow{.begin = begin, .results = kernel::results_of(*aggregation_)});
   size_t rows = 0;
-  std::vector<kernel::Groups*> panes;
+  std::vector<kernel::GroupStates*> panes;
   const auto end = panes_.lower_bound(begin + window_.size);
   for (auto pane = panes_.lower_bound(begin); pane != end; ++pane) {
     rows += pane->second.rows();
     panes.push_back(&pane->second);
   }
-  const size_t steps = rows / kernel::Groups::kRowsPerStep + 1;
+  const size_t steps = rows / kernel::GroupStates::kRowsPerStep + 1;
   // A small window is merged in a single step, without another thread.
-  if (rows < panes.size() * kernel::Groups::kRowsToDivide || steps == 1) {
+  if (rows < panes.size() * kernel::GroupStates::kRowsToDivide || steps == 1) {
     return;
   }
-  closing_->step = std::max<size_t>(kernel::Groups::kParts / steps, 1);
+  closing_->step = std::max<size_t>(kernel::GroupStates::kParts / steps, 1);
   closing_->groups = panes_.rbegin()->second.groups();
   closing_->divided = std::async(std::launch::async, [panes = std::move(panes)] {
-    for (kernel::Groups* const pane : panes) {
+    for (kernel::GroupStates* const pane : panes) {
       RETURN_IF_ERROR(pane->divide());
     }
     return Status::success();
@@ -177,10 +177,10 @@ Status AggregateOperator::finish_dividing() {
 
 Status AggregateOperator::close_part() {
   RETURN_IF_ERROR(finish_dividing());
-  Closing& window = *closing_;
+  ClosingWindow& window = *closing_;
   const size_t part = window.part;
-  window.part = std::min(part + window.step, kernel::Groups::kParts);
-  kernel::Groups groups(aggregation_);
+  window.part = std::min(part + window.step, kernel::GroupStates::kParts);
+  kernel::GroupStates groups(aggregation_);
   const auto end = panes_.lower_bound(window.begin + window_.size);
   for (auto pane = panes_.lower_bound(window.begin); pane != end; ++pane) {
     RETURN_IF_ERROR(groups.merge(pane->second, part, window.part));
@@ -189,13 +189,13 @@ Status AggregateOperator::close_part() {
   RETURN_IF_ERROR(groups.finish([&](Batch& rows) {
     return greatest_ ? kernel::greatest_rows(rows, *greatest_, window.greatest, keep) : keep(rows);
   }));
-  if (window.part < kernel::Groups::kParts) {
+  if (window.part < kernel::GroupStates::kParts) {
     return Status::success();
   }
   return give(*std::exchange(closing_, std::nullopt));
 }
 
-Status AggregateOperator::give(Closing window) {
+Status AggregateOperator::give(ClosingWindow window) {
   // Later windows start after this window's first pane (time slice), so drop that pane and all
   // earlier ones.
   panes_.erase(panes_.begin(), panes_.upper_bound(window.begin));
@@ -227,7 +227,7 @@ Status AggregateOperator::close_before_change(Time pane) {
   return tell_time(now());
 }
 
-Status AggregateOperator::finish(kernel::Groups& groups, Time begin) {
+Status AggregateOperator::finish(kernel::GroupStates& groups, Time begin) {
   RETURN_IF_ERROR(groups.finish([&](Batch& rows) {
     return kernel::with_window(rows, begin, begin + window_.size,
                                [this](Batch& result) { return emit(result); });
@@ -254,7 +254,7 @@ size_t AggregateOperator::bytes() const {
   return bytes;
 }
 
-Result<SavedState> AggregateOperator::save(Scope scope) {
+Result<SavedState> AggregateOperator::save(SnapshotScope scope) {
   if (gathering_) {
     RETURN_IF_ERROR(finish_gathered());
     RETURN_IF_ERROR(tell_time(now()));
@@ -273,13 +273,13 @@ Result<SavedState> AggregateOperator::save(Scope scope) {
 }
 
 Result<std::string> AggregateOperator::join_pieces(const SavedState::Key&,
-                                                   const kernel::Pieces& pieces) const {
-  kernel::Groups groups(aggregation_);
+                                                   const kernel::SnapshotChain& pieces) const {
+  kernel::GroupStates groups(aggregation_);
   RETURN_IF_ERROR(groups.import(pieces));
-  return groups.snapshot(Scope::kAll)();
+  return groups.snapshot(SnapshotScope::kAll)();
 }
 
-Status AggregateOperator::restore(const FoundState& state) {
+Status AggregateOperator::restore(const RestoredState& state) {
   Reader reader(state.values);
   closed_to_ = std::max(closed_to_, static_cast<Time>(reader.u64()));
   for (const auto& [key, pieces] : state.sections) {

@@ -47,10 +47,10 @@ class AggregateOperator final : public Operator {
   }
   [[nodiscard]] bool is_behind() const override { return closing_ || gathering_; }
   [[nodiscard]] bool delays_barrier() const override { return gathering_ || is_dividing(); }
-  [[nodiscard]] Result<SavedState> save(Scope scope) override;
-  [[nodiscard]] Status restore(const FoundState& state) override;
+  [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
+  [[nodiscard]] Status restore(const RestoredState& state) override;
   [[nodiscard]] Result<std::string> join_pieces(const SavedState::Key& section,
-                                                const kernel::Pieces& pieces) const override;
+                                                const kernel::SnapshotChain& pieces) const override;
   [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
   [[nodiscard]] size_t bytes() const override;
   void clear() override {
@@ -63,10 +63,10 @@ class AggregateOperator final : public Operator {
  private:
   // A sliding window with many groups is closed in steps, so that it does not block new rows. This
   // is the progress of such a window. Rows that arrive meanwhile are not part of it.
-  struct Closing {
+  struct ClosingWindow {
     Time begin = 0;
     size_t part = 0;  // the next of the Groups::kParts hash partitions to merge
-    size_t step = kernel::Groups::kParts;
+    size_t step = kernel::GroupStates::kParts;
     int64_t greatest = std::numeric_limits<int64_t>::min();
     kernel::Rows results;
     size_t groups = 0;                 // size of the newest pane when partitioning began
@@ -76,9 +76,9 @@ class AggregateOperator final : public Operator {
   // A tumbling window that has closed but is not emitted yet, because a background thread is still
   // merging back the groups that checkpoints moved out of its hash table. New rows for this window
   // count as late.
-  struct Gathering {
+  struct MergingWindow {
     Time begin = 0;
-    kernel::Groups groups;
+    kernel::GroupStates groups;
     // Declared last, so that its destructor waits for the thread before `groups` is destroyed.
     std::future<Status> done;
   };
@@ -96,20 +96,20 @@ class AggregateOperator final : public Operator {
   [[nodiscard]] Status close_part();
   [[nodiscard]] Status close_now();
   [[nodiscard]] Status close_before_change(Time pane);
-  [[nodiscard]] Status give(Closing window);
-  [[nodiscard]] Status finish(kernel::Groups& groups, Time begin);
-  [[nodiscard]] kernel::Groups& pane(Time begin);
+  [[nodiscard]] Status give(ClosingWindow window);
+  [[nodiscard]] Status finish(kernel::GroupStates& groups, Time begin);
+  [[nodiscard]] kernel::GroupStates& pane(Time begin);
   [[nodiscard]] Time open_from(Time begin) const;
   [[nodiscard]] Time first_open() const;
 
   const std::shared_ptr<const kernel::Aggregation> aggregation_;
   const kernel::Window window_;
   const std::optional<size_t> greatest_;
-  std::map<Time, kernel::Groups> panes_;  // by start time
-  std::optional<Closing> closing_;
-  std::unique_ptr<Gathering> gathering_;
+  std::map<Time, kernel::GroupStates> panes_;  // by start time
+  std::optional<ClosingWindow> closing_;
+  std::unique_ptr<MergingWindow> gathering_;
   Time closed_to_ = kernel::kBeginOfTime;  // windows that end at or before this time are closed
-  Sample sample_;
+  RowSampler sample_;
 };
 
 }  // namespace quorate::stream

@@ -32,20 +32,21 @@ class PassOperator final : public Operator {
 
 class MapOperator final : public Operator {
  public:
-  explicit MapOperator(std::shared_ptr<kernel::Map> map) : Operator(1), map_(std::move(map)) {}
+  explicit MapOperator(std::shared_ptr<kernel::FilterProject> map)
+      : Operator(1), map_(std::move(map)) {}
   [[nodiscard]] Status push(size_t, Batch& batch) override {
     return map_->push(batch, [this](Batch& result) { return emit(result); });
   }
   [[nodiscard]] Status end_window(Time end) override { return tell_window_end(end); }
 
  private:
-  const std::shared_ptr<kernel::Map> map_;
+  const std::shared_ptr<kernel::FilterProject> map_;
 };
 
 // Drops and counts the rows that have no timestamp, and so belong to no window.
-class TimedOperator final : public Operator {
+class TimestampFilterOperator final : public Operator {
  public:
-  explicit TimedOperator(const kernel::Node& node) : Operator(1), node_(node) {}
+  explicit TimestampFilterOperator(const kernel::Node& node) : Operator(1), node_(node) {}
   [[nodiscard]] Status push(size_t, Batch& batch) override {
     const std::vector<Time> times = batch.times(node_.times[0]);
     if (std::ranges::count(times, kernel::kBeginOfTime) == 0) {
@@ -101,7 +102,7 @@ std::unique_ptr<Operator> make_operator(const kernel::Node& node, Time grain) {
     case kernel::Node::Kind::kSource: return std::make_unique<PassOperator>(1);
     case kernel::Node::Kind::kUnion: return std::make_unique<PassOperator>(node.inputs.size());
     case kernel::Node::Kind::kMap: return std::make_unique<MapOperator>(node.map);
-    case kernel::Node::Kind::kTimed: return std::make_unique<TimedOperator>(node);
+    case kernel::Node::Kind::kTimed: return std::make_unique<TimestampFilterOperator>(node);
     case kernel::Node::Kind::kUnique: return std::make_unique<UniqueOperator>(node);
     case kernel::Node::Kind::kExpand:
       return std::make_unique<ExpandOperator>(node.windows.front(), node.times);
@@ -116,7 +117,7 @@ std::unique_ptr<Operator> make_operator(const kernel::Node& node, Time grain) {
       return std::make_unique<QueryOperator>(node.query, node.windows);
     case kernel::Node::Kind::kLimit: return std::make_unique<LimitOperator>(node);
     case kernel::Node::Kind::kOver: return std::make_unique<OverOperator>(node);
-    case kernel::Node::Kind::kTotals: return std::make_unique<TotalsOperator>(node);
+    case kernel::Node::Kind::kTotals: return std::make_unique<RunningTotalsOperator>(node);
     case kernel::Node::Kind::kPartitions: return std::make_unique<PartitionsOperator>(node);
     case kernel::Node::Kind::kUpdatingJoin: return std::make_unique<UpdatingJoinOperator>(node);
     case kernel::Node::Kind::kUpsert: return std::make_unique<UpsertOperator>(node);
@@ -158,28 +159,28 @@ Result<std::string> to_bytes(const std::vector<SavedOperator>& operators) {
 
 // The saved state of one operator, collected from a full checkpoint and the incremental checkpoints
 // after it.
-struct FoundOperator {
+struct RestoredOperator {
   std::string_view time;  // the serialized watermarks from the newest state
-  FoundState state;
+  RestoredState state;
 };
 
 // Combines a full state and the incremental states after it. For each operator, the newest
 // watermarks and scalar values win, and the snapshots of each section (a part of the state, such as
 // one window) are collected in order. A section that is missing from a later state has been
 // deleted.
-Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_view>& states,
-                                               size_t operators) {
-  std::vector<FoundOperator> found(operators);
+Result<std::vector<RestoredOperator>> read_states(const std::vector<std::string_view>& states,
+                                                  size_t operators) {
+  std::vector<RestoredOperator> found(operators);
   for (const std::string_view bytes : states) {
     Reader reader(bytes);
-    for (FoundOperator& one : found) {
+    for (RestoredOperator& one : found) {
       one.time = reader.bytes();
       one.state.values = reader.bytes();
       auto before = std::exchange(one.state.sections, {});
       for (uint64_t left = reader.count(10); left > 0; --left) {
         const auto time = static_cast<Time>(reader.u64());
         const SavedState::Key key(time, reader.varint());
-        kernel::Pieces& pieces = one.state.sections[key];
+        kernel::SnapshotChain& pieces = one.state.sections[key];
         pieces = std::move(before[key]);
         pieces.push_back(reader.bytes());
       }
@@ -192,7 +193,7 @@ Result<std::vector<FoundOperator>> read_states(const std::vector<std::string_vie
 }
 }  // namespace
 
-Graph::Graph(const kernel::Plan& plan, Operator& sink, Time grain) {
+OperatorGraph::OperatorGraph(const kernel::Plan& plan, Operator& sink, Time grain) {
   // LookupOperator buffers rows, and must flush them before a downstream window closes. It flushes
   // at every multiple of `grain` in event time, so `grain` must divide all window slides.
   for (const kernel::Node& node : plan.nodes) {
@@ -221,7 +222,7 @@ Graph::Graph(const kernel::Plan& plan, Operator& sink, Time grain) {
   }
 }
 
-Operator* Graph::source(const std::string& table) const {
+Operator* OperatorGraph::source(const std::string& table) const {
   const auto found = sources_.find(table);
   if (found == sources_.end()) {
     return nullptr;
@@ -229,17 +230,17 @@ Operator* Graph::source(const std::string& table) const {
   return found->second;
 }
 
-bool Graph::is_behind() const {
+bool OperatorGraph::is_behind() const {
   return std::any_of(operators_.begin(), operators_.end(),
                      [](const auto& one) { return one->is_behind(); });
 }
 
-bool Graph::delays_barrier() const {
+bool OperatorGraph::delays_barrier() const {
   return std::any_of(operators_.begin(), operators_.end(),
                      [](const auto& one) { return one->delays_barrier(); });
 }
 
-Status Graph::catch_up() const {
+Status OperatorGraph::catch_up() const {
   for (const auto& one : operators_) {
     if (one->is_behind()) {
       RETURN_IF_ERROR(one->catch_up());
@@ -248,26 +249,26 @@ Status Graph::catch_up() const {
   return Status::success();
 }
 
-Status Graph::flush_deferred() const {
+Status OperatorGraph::flush_deferred() const {
   for (const auto& one : operators_) {
     RETURN_IF_ERROR(one->measured([&one] { return one->flush_deferred(); }));
   }
   return Status::success();
 }
 
-Status Graph::update() const {
+Status OperatorGraph::update() const {
   for (const auto& one : operators_) {
     RETURN_IF_ERROR(one->measured([&one] { return one->update(); }));
   }
   return Status::success();
 }
 
-bool Graph::is_full() const {
+bool OperatorGraph::is_full() const {
   return std::any_of(operators_.begin(), operators_.end(),
                      [](const auto& one) { return one->is_full(); });
 }
 
-std::vector<size_t> Graph::bytes() const {
+std::vector<size_t> OperatorGraph::bytes() const {
   std::vector<size_t> bytes;
   for (const auto& one : operators_) {
     bytes.push_back(one->bytes());
@@ -275,21 +276,21 @@ std::vector<size_t> Graph::bytes() const {
   return bytes;
 }
 
-Status Graph::end_inputs() const {
+Status OperatorGraph::end_inputs() const {
   for (const auto& [table, source] : sources_) {
     RETURN_IF_ERROR(source->advance(0, kernel::kEndOfTime));
   }
   return Status::success();
 }
 
-Status Graph::begin() const {
+Status OperatorGraph::begin() const {
   for (Operator* const query : fixed_) {
     RETURN_IF_ERROR(query->advance(0, kernel::kEndOfTime));
   }
   return Status::success();
 }
 
-uint64_t Graph::late_rows() const {
+uint64_t OperatorGraph::late_rows() const {
   uint64_t rows = 0;
   for (const auto& one : operators_) {
     rows += one->late_rows();
@@ -297,7 +298,7 @@ uint64_t Graph::late_rows() const {
   return rows;
 }
 
-uint64_t Graph::timeless_rows() const {
+uint64_t OperatorGraph::timeless_rows() const {
   uint64_t rows = 0;
   for (const auto& one : operators_) {
     rows += one->timeless_rows();
@@ -305,8 +306,8 @@ uint64_t Graph::timeless_rows() const {
   return rows;
 }
 
-std::vector<Work> Graph::take_work() const {
-  std::vector<Work> work;
+std::vector<OperatorStats> OperatorGraph::take_work() const {
+  std::vector<OperatorStats> work;
   for (const auto& one : operators_) {
     work.push_back(one->take_work());
   }
@@ -315,7 +316,7 @@ std::vector<Work> Graph::take_work() const {
 
 // Captures the state of all operators without serializing it. The returned function serializes that
 // state later, while the graph keeps running.
-Result<kernel::Snapshot> Graph::snapshot(Scope scope) const {
+Result<kernel::Snapshot> OperatorGraph::snapshot(SnapshotScope scope) const {
   std::vector<SavedOperator> saved;
   for (const auto& one : operators_) {
     auto state = one->save(scope);
@@ -328,25 +329,25 @@ Result<kernel::Snapshot> Graph::snapshot(Scope scope) const {
   return kernel::Snapshot([saved = std::move(saved)] { return to_bytes(saved); });
 }
 
-Result<std::string> Graph::save(Scope scope) const {
+Result<std::string> OperatorGraph::save(SnapshotScope scope) const {
   const auto snapshot = this->snapshot(scope);
   RETURN_IF_ERROR(snapshot);
   return (*snapshot)();
 }
 
-Result<std::string> Graph::save_and_clear() const {
-  auto state = save(Scope::kAll);
+Result<std::string> OperatorGraph::save_and_clear() const {
+  auto state = save(SnapshotScope::kAll);
   for (const auto& one : operators_) {
     one->clear();
   }
   return state;
 }
 
-Status Graph::restore(const std::vector<std::string_view>& states) {
+Status OperatorGraph::restore(const std::vector<std::string_view>& states) {
   const auto found = read_states(states, operators_.size());
   RETURN_IF_ERROR(found);
   for (size_t i = 0; i < found->size() && !states.empty(); ++i) {
-    const FoundOperator& one = (*found)[i];
+    const RestoredOperator& one = (*found)[i];
     Reader time(one.time);
     operators_[i]->restore_time(time);
     if (!one.state.values.empty() || !one.state.sections.empty()) {
@@ -357,12 +358,12 @@ Status Graph::restore(const std::vector<std::string_view>& states) {
   return Status::success();
 }
 
-Result<std::string> Graph::join_states(const std::vector<std::string_view>& states) const {
+Result<std::string> OperatorGraph::join_states(const std::vector<std::string_view>& states) const {
   const auto found = read_states(states, operators_.size());
   RETURN_IF_ERROR(found);
   std::vector<SavedOperator> joined;
   for (size_t i = 0; i < found->size(); ++i) {
-    const FoundOperator& one = (*found)[i];
+    const RestoredOperator& one = (*found)[i];
     SavedOperator& result = joined.emplace_back();
     result.time = one.time;
     result.state.values = one.state.values;

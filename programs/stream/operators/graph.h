@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Graph: the running operators of one plan.
+// OperatorGraph: the running operators of one plan.
 #pragma once
 
 #include <map>
@@ -12,12 +12,12 @@
 
 namespace quorate::stream {
 
-class Graph {
+class OperatorGraph {
  public:
   // The result goes to `sink`. The plan and the sink must outlive the graph. If other queries read
   // the result as a materialized view, rows buffered here must reach them before their windows
   // close. Pass as `grain` a time interval such that all those windows end at multiples of it.
-  Graph(const kernel::Plan& plan, Operator& sink, Time grain = 0);
+  OperatorGraph(const kernel::Plan& plan, Operator& sink, Time grain = 0);
 
   // Sends the result to `source`, an input operator of another graph, in addition to the sink.
   // `source` must stay alive while this graph runs.
@@ -30,7 +30,7 @@ class Graph {
   [[nodiscard]] uint64_t timeless_rows() const;
   // Returns how many rows each operator has received and how much time it has spent since the last
   // call, indexed by plan node.
-  [[nodiscard]] std::vector<Work> take_work() const;
+  [[nodiscard]] std::vector<OperatorStats> take_work() const;
   // Each of the next six functions calls the Operator method of the same name on all operators.
   [[nodiscard]] bool is_behind() const;
   [[nodiscard]] bool delays_barrier() const;
@@ -51,8 +51,8 @@ class Graph {
 
   // Captures the state of all operators. REQUIRES: no batch is in flight. The graph may keep
   // running while the snapshot is serialized, but must not be destroyed.
-  [[nodiscard]] Result<kernel::Snapshot> snapshot(Scope scope) const;
-  [[nodiscard]] Result<std::string> save(Scope scope) const;
+  [[nodiscard]] Result<kernel::Snapshot> snapshot(SnapshotScope scope) const;
+  [[nodiscard]] Result<std::string> save(SnapshotScope scope) const;
   // Merges the output of save() into a graph of the same plan. The first state must be a full one.
   // The others are incremental, oldest first.
   [[nodiscard]] Status restore(const std::vector<std::string_view>& states);

@@ -187,7 +187,7 @@ Status JoinOperator::keep_newest(const kernel::Rows& old) {
 
 // Saves two checkpoint sections for each side of the join: {0, side} has the rows stored for future
 // matches, and {1, side} has the rows that have not been joined yet.
-Result<SavedState> JoinOperator::save(Scope scope) {
+Result<SavedState> JoinOperator::save(SnapshotScope scope) {
   SavedState state;
   Writer writer(state.values);
   for (const Time time : forgotten_to_) {
@@ -204,7 +204,7 @@ Result<SavedState> JoinOperator::save(Scope scope) {
   return state;
 }
 
-Status JoinOperator::restore(const FoundState& state) {
+Status JoinOperator::restore(const RestoredState& state) {
   Reader reader(state.values);
   for (Time& time : forgotten_to_) {
     time = std::max(time, static_cast<Time>(reader.u64()));
@@ -255,7 +255,7 @@ Status LookupOperator::end_window(Time end) {
   return tell_window_end(end);
 }
 
-Result<SavedState> LookupOperator::save(Scope) {
+Result<SavedState> LookupOperator::save(SnapshotScope) {
   RETURN_IF_ERROR(run());
   return SavedState();
 }

@@ -39,10 +39,10 @@ class JoinOperator final : public Operator {
     return flush_deferred();
   }
   [[nodiscard]] size_t bytes() const override { return bytes_of(kept_) + bytes_of(fresh_); }
-  [[nodiscard]] Result<SavedState> save(Scope scope) override;
-  [[nodiscard]] Status restore(const FoundState& state) override;
-  [[nodiscard]] Result<std::string> join_pieces(const SavedState::Key& section,
-                                                const kernel::Pieces& pieces) const override {
+  [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
+  [[nodiscard]] Status restore(const RestoredState& state) override;
+  [[nodiscard]] Result<std::string> join_pieces(
+      const SavedState::Key& section, const kernel::SnapshotChain& pieces) const override {
     return join_rows(*query_, section.second, pieces);
   }
   [[nodiscard]] Status show(size_t input, const ShowRows& visit) override {
@@ -110,7 +110,7 @@ class LookupOperator final : public Operator {
   [[nodiscard]] Status flush_deferred() override;
   [[nodiscard]] Status update() override { return flush_deferred(); }
   [[nodiscard]] Status end_window(Time end) override;
-  [[nodiscard]] Result<SavedState> save(Scope scope) override;
+  [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
 
  private:
   [[nodiscard]] Status on_time(Time time) override;

@@ -23,7 +23,7 @@ std::string shortened(std::string text) {
   return text;
 }
 
-void Keys::add(const std::string& key, uint64_t rows) {
+void KeyStats::add(const std::string& key, uint64_t rows) {
   all_ += rows;
   if (const auto known = rows_.find(key); known != rows_.end()) {
     known->second += rows;
@@ -32,7 +32,7 @@ void Keys::add(const std::string& key, uint64_t rows) {
   }
 }
 
-void Keys::add(const Keys& other) {
+void KeyStats::add(const KeyStats& other) {
   uint64_t counted = 0;
   for (const auto& [key, rows] : other.rows_) {
     add(key, rows);
@@ -43,7 +43,7 @@ void Keys::add(const Keys& other) {
   all_ += other.all_ - counted;
 }
 
-Keys::Hot Keys::hottest() const {
+KeyStats::HotKey KeyStats::hottest() const {
   if (all_ < kRowsLeast) {
     return {};
   }
@@ -142,13 +142,13 @@ size_t bytes_of(const std::vector<kernel::Rows>& inputs) {
 }
 
 Result<std::string> join_rows(const kernel::Query& query, size_t input,
-                              const kernel::Pieces& pieces) {
+                              const kernel::SnapshotChain& pieces) {
   std::vector<kernel::Rows> rows = query.make_inputs();
   if (input >= rows.size()) {
     return Status(Code::kCorrupted, "the state of a query is damaged");
   }
   RETURN_IF_ERROR(rows[input].import(pieces));
-  const auto snapshot = rows[input].snapshot(Scope::kAll);
+  const auto snapshot = rows[input].snapshot(SnapshotScope::kAll);
   RETURN_IF_ERROR(snapshot);
   return (*snapshot)();
 }

@@ -23,18 +23,18 @@
 
 namespace quorate::stream {
 
-// Keys: counts the keys in a sample of rows, to report hot keys. If most rows have the same key,
+// Counts the keys in a sample of rows, to report hot keys. If most rows have the same key,
 // more threads do not make the job faster.
-class Keys {
+class KeyStats {
  public:
-  struct Hot {
+  struct HotKey {
     std::string key = {};  // empty: too few rows were seen
     uint64_t share = 0;    // percent of the rows
   };
 
   void add(const std::string& key, uint64_t rows = 1);
-  void add(const Keys& other);
-  [[nodiscard]] Hot hottest() const;
+  void add(const KeyStats& other);
+  [[nodiscard]] HotKey hottest() const;
 
  private:
   // Only the first kKeysMax distinct keys are counted. A hot key is almost certainly among them.
@@ -49,7 +49,7 @@ class Keys {
 
 // Samples one row in 256 on average. The gaps between samples are random, because a fixed gap would
 // be biased if keys repeat periodically.
-class Sample {
+class RowSampler {
  public:
   template <class Visit>
   void choose(size_t rows, const Visit& visit) {
@@ -69,7 +69,7 @@ class Sample {
 };
 
 using kernel::Batch;
-using kernel::Scope;
+using kernel::SnapshotScope;
 using kernel::Time;
 
 // Returns time / grain, rounded down. Plain division would round up for times before 1970.
@@ -88,17 +88,17 @@ struct SavedState {
   std::map<Key, kernel::Snapshot> sections = {};
 };
 // The state of an operator as it is read from a checkpoint.
-struct FoundState {
+struct RestoredState {
   std::string_view values = {};
-  std::map<SavedState::Key, kernel::Pieces> sections = {};
+  std::map<SavedState::Key, kernel::SnapshotChain> sections = {};
 };
 
-// Work: the number of rows that an operator received and the time that it spent, excluding the time
+// The number of rows that an operator received and the time that it spent, excluding the time
 // of downstream operators.
-struct Work {
+struct OperatorStats {
   uint64_t rows = 0;
   std::chrono::nanoseconds time = {};
-  Keys keys = {};  // sampled keys, if the operator groups rows
+  KeyStats keys = {};  // sampled keys, if the operator groups rows
 };
 
 class Operator {
@@ -143,16 +143,16 @@ class Operator {
   // Estimates the memory usage of the state.
   [[nodiscard]] virtual size_t bytes() const { return 0; }
 
-  // Returns the operator's state for a checkpoint, excluding watermarks. `Scope` selects full or
-  // incremental snapshots for SavedState::sections. SavedState::values is always complete.
-  [[nodiscard]] virtual Result<SavedState> save(Scope) { return SavedState(); }
+  // Returns the operator's state for a checkpoint, excluding watermarks. `SnapshotScope` selects
+  // full or incremental snapshots for SavedState::sections. SavedState::values is always complete.
+  [[nodiscard]] virtual Result<SavedState> save(SnapshotScope) { return SavedState(); }
   // Merges saved state into the operator. Only called if that state is not empty.
-  [[nodiscard]] virtual Status restore(const FoundState&) { return Status::success(); }
+  [[nodiscard]] virtual Status restore(const RestoredState&) { return Status::success(); }
   // Each section of the state (see SavedState) is saved as a full snapshot followed by incremental
   // ones. This compacts them into one full snapshot. It may run on another thread, concurrently
   // with other calls. Only operators whose state has sections need to override it.
   [[nodiscard]] virtual Result<std::string> join_pieces(const SavedState::Key&,
-                                                        const kernel::Pieces&) const {
+                                                        const kernel::SnapshotChain&) const {
     return Status(Code::kCorrupted, "the checkpoint has state for a stateless operator");
   }
   // show() exports the state that the operator holds for one input, by passing it to the callback
@@ -177,7 +177,7 @@ class Operator {
     return status;
   }
   // Returns the load metrics collected since the last call, and resets them.
-  [[nodiscard]] Work take_work() { return std::exchange(work_, {}); }
+  [[nodiscard]] OperatorStats take_work() { return std::exchange(work_, {}); }
 
   // The number of rows that arrived after their window had closed.
   [[nodiscard]] uint64_t late_rows() const { return late_rows_; }
@@ -204,7 +204,7 @@ class Operator {
  private:
   std::vector<Time> times_;  // watermark of each input
   Time now_ = kernel::kBeginOfTime;
-  Work work_;
+  OperatorStats work_;
   std::vector<std::pair<Operator*, size_t>> next_;
 };
 
@@ -215,6 +215,6 @@ class Operator {
 
 // Implements Operator::join_pieces() for operators that store the input rows of a query.
 [[nodiscard]] Result<std::string> join_rows(const kernel::Query& query, size_t input,
-                                            const kernel::Pieces& pieces);
+                                            const kernel::SnapshotChain& pieces);
 
 }  // namespace quorate::stream

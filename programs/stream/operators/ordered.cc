@@ -59,7 +59,7 @@ Status OverOperator::round() {
     }));
     RETURN_IF_ERROR(node_.query->run({&input[0]}, [this](Batch& batch) { return emit(batch); }));
   }
-  const kernel::Memory& memory = node_.memory;
+  const kernel::RowRetention& memory = node_.memory;
   for (const auto& [hash, records] : ready) {
     if (memory.has_all) {
       kept_[0].append(hash, records, now());
@@ -110,7 +110,7 @@ std::string OverOperator::take_ready(uint64_t hash, std::string_view records) {
 // last rows and the recent rows, as set by node_.memory. Rows with equal times are kept or dropped
 // together, because their order may depend on further ORDER BY columns.
 std::string OverOperator::needed(std::string_view records) const {
-  const kernel::Memory& memory = node_.memory;
+  const kernel::RowRetention& memory = node_.memory;
   Rows all;
   list_records(records, all);
   const Time first_to = memory.first == 0
@@ -149,18 +149,18 @@ Status LimitOperator::round() {
   return give(node_.result, rows, false);
 }
 
-Result<SavedState> LimitOperator::save(Scope scope) {
-  auto state = RoundOperator::save(scope);
+Result<SavedState> LimitOperator::save(SnapshotScope scope) {
+  auto state = MiniBatchOperator::save(scope);
   RETURN_IF_ERROR(state);
   Writer(state->values).varint(passed_);
   return state;
 }
 
-Status LimitOperator::restore(const FoundState& state) {
+Status LimitOperator::restore(const RestoredState& state) {
   Reader reader(state.values);
   (void)reader.u64();
   passed_ += reader.varint();
-  return RoundOperator::restore(state);
+  return MiniBatchOperator::restore(state);
 }
 
 }  // namespace quorate::stream

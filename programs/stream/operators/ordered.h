@@ -11,9 +11,9 @@ namespace quorate::stream {
 // OverOperator implements window functions and ORDER BY in event time. It buffers each row until
 // the watermark passes the row's time. Then it runs the query over that row, with earlier rows of
 // the same key as context. A row that arrives behind the watermark is counted as late.
-class OverOperator final : public RoundOperator {
+class OverOperator final : public MiniBatchOperator {
  public:
-  explicit OverOperator(const kernel::Node& node) : RoundOperator(node, 1) {}
+  explicit OverOperator(const kernel::Node& node) : MiniBatchOperator(node, 1) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
 
@@ -27,13 +27,13 @@ class OverOperator final : public RoundOperator {
 };
 
 // LimitOperator implements LIMIT and OFFSET.
-class LimitOperator final : public RoundOperator {
+class LimitOperator final : public MiniBatchOperator {
  public:
-  explicit LimitOperator(const kernel::Node& node) : RoundOperator(node, 0) {}
+  explicit LimitOperator(const kernel::Node& node) : MiniBatchOperator(node, 0) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] bool is_done() const override { return passed_ >= node_.offset + node_.limit; }
-  [[nodiscard]] Result<SavedState> save(Scope scope) override;
-  [[nodiscard]] Status restore(const FoundState& state) override;
+  [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
+  [[nodiscard]] Status restore(const RestoredState& state) override;
 
  private:
   [[nodiscard]] Status round() override;

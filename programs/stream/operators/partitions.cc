@@ -20,7 +20,7 @@ void Partitions::append(uint64_t hash, std::string_view records, kernel::Time ti
   if (records.empty() && index_.find(hash) == HashIndex::kNone) {
     return;
   }
-  note(Edit::kAppend, hash, records, time);
+  note(EditKind::kAppend, hash, records, time);
   Partition& partition = find_or_add(hash);
   partition.records += records;
   partition.time = time;
@@ -33,7 +33,7 @@ void Partitions::replace(uint64_t hash, std::string_view records, kernel::Time t
     // snapshot then need not contain the records.
     return append(hash, {}, time);
   }
-  note(Edit::kReplace, hash, records, time);
+  note(EditKind::kReplace, hash, records, time);
   set(hash, records, time);
 }
 
@@ -70,7 +70,7 @@ bool Partitions::remove(uint64_t hash, std::string_view records, kernel::Time ti
   if ((records.empty() && !garbage) || all.empty()) {
     return records.empty();
   }
-  note(Edit::kRemove, hash, records, time);
+  note(EditKind::kRemove, hash, records, time);
   std::unordered_map<std::string_view, size_t> counts;
   const auto count_record = [&counts](std::string_view record) { ++counts[record]; };
   each_record(records, count_record);
@@ -96,8 +96,8 @@ bool Partitions::remove_lazily(uint64_t hash, std::string_view records, kernel::
   if (records.empty()) {
     return true;
   }
-  note(Edit::kRemove, hash, records, time);
-  Garbage& garbage = garbage_[hash];
+  note(EditKind::kRemove, hash, records, time);
+  Tombstones& garbage = garbage_[hash];
   garbage.records += records;
   HashIndex& counts = garbage.counts;
   const std::hash<std::string_view> hash_of;
@@ -173,7 +173,7 @@ size_t Partitions::bytes() const {
          edits_.size();
 }
 
-void Partitions::write(Edit edit, uint64_t hash, std::string_view records, kernel::Time time,
+void Partitions::write(EditKind edit, uint64_t hash, std::string_view records, kernel::Time time,
                        std::string& out) {
   Writer writer(out);
   writer.u8(static_cast<uint8_t>(edit));
@@ -182,23 +182,23 @@ void Partitions::write(Edit edit, uint64_t hash, std::string_view records, kerne
   writer.bytes(records);
 }
 
-void Partitions::note(Edit edit, uint64_t hash, std::string_view records, kernel::Time time) {
+void Partitions::note(EditKind edit, uint64_t hash, std::string_view records, kernel::Time time) {
   if (!is_new_) {
     write(edit, hash, records, time, edits_);
   }
 }
 
-kernel::Snapshot Partitions::snapshot(kernel::Scope scope) {
-  const bool is_whole = std::exchange(is_new_, false) || scope == kernel::Scope::kAll;
+kernel::Snapshot Partitions::snapshot(kernel::SnapshotScope scope) {
+  const bool is_whole = std::exchange(is_new_, false) || scope == kernel::SnapshotScope::kAll;
   auto bytes = std::make_shared<std::string>(std::exchange(edits_, {}));
-  if (is_whole && scope != kernel::Scope::kNothing) {
+  if (is_whole && scope != kernel::SnapshotScope::kNothing) {
     bytes->clear();
     bytes->reserve(record_bytes_ + list_.size() * kBytesPerEdit);
     for (const auto& [hash, partition] : list_) {
-      write(Edit::kAppend, hash, partition.records, partition.time, *bytes);
+      write(EditKind::kAppend, hash, partition.records, partition.time, *bytes);
     }
     for (const auto& [hash, garbage] : garbage_) {
-      write(Edit::kRemove, hash, garbage.records, list_[index_.find(hash)].second.time, *bytes);
+      write(EditKind::kRemove, hash, garbage.records, list_[index_.find(hash)].second.time, *bytes);
     }
   }
   return [is_whole, bytes]() -> Result<std::string> {
@@ -210,7 +210,7 @@ kernel::Snapshot Partitions::snapshot(kernel::Scope scope) {
 // Restores partitions from snapshots. Each snapshot is a list of edits, which are replayed in
 // order. Only removals are deferred and applied together, to avoid scanning a partition once per
 // removal.
-Status Partitions::import(const kernel::Pieces& pieces) {
+Status Partitions::import(const kernel::SnapshotChain& pieces) {
   Partitions found;
   std::unordered_map<uint64_t, std::string> removed;
   bool is_right = true;
@@ -221,17 +221,17 @@ Status Partitions::import(const kernel::Pieces& pieces) {
       removed.clear();
     }
     while (reader.left() > 0) {
-      const auto edit = static_cast<Edit>(reader.u8());
+      const auto edit = static_cast<EditKind>(reader.u8());
       const uint64_t hash = reader.u64();
       const auto time = static_cast<kernel::Time>(reader.u64());
       const std::string_view records = reader.bytes();
-      if (edit == Edit::kReplace) {
+      if (edit == EditKind::kReplace) {
         removed.erase(hash);
         found.replace(hash, records, time);
-      } else if (edit == Edit::kRemove) {
+      } else if (edit == EditKind::kRemove) {
         removed[hash] += records;
       }
-      found.append(hash, edit == Edit::kAppend ? records : std::string_view(), time);
+      found.append(hash, edit == EditKind::kAppend ? records : std::string_view(), time);
     }
     is_right &= reader.ok();
   }

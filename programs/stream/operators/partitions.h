@@ -126,9 +126,9 @@ class Partitions {
   // call first sets that time to `now`.
   [[nodiscard]] std::vector<uint64_t> idle_since(kernel::Time time, kernel::Time now);
 
-  [[nodiscard]] kernel::Snapshot snapshot(kernel::Scope scope);
+  [[nodiscard]] kernel::Snapshot snapshot(kernel::SnapshotScope scope);
   // Replays the snapshots in `pieces`, and adds the resulting records to the current ones.
-  [[nodiscard]] Status import(const kernel::Pieces& pieces);
+  [[nodiscard]] Status import(const kernel::SnapshotChain& pieces);
 
   // Returns the records of a partition, or "" if there is none. The view is valid until the next
   // edit.
@@ -143,24 +143,24 @@ class Partitions {
   [[nodiscard]] size_t bytes() const;
 
  private:
-  enum class Edit : uint8_t { kAppend, kReplace, kRemove };
+  enum class EditKind : uint8_t { kAppend, kReplace, kRemove };
   // Tracks the records of one partition that remove_lazily() has marked as removed but not yet
   // erased.
-  struct Garbage {
+  struct Tombstones {
     std::string records;
     HashIndex counts;          // maps a record's hash to the number of its remaining copies
     size_t counted_bytes = 0;  // the records after this offset are not yet in `counts`
   };
 
-  static void write(Edit edit, uint64_t hash, std::string_view records, kernel::Time time,
+  static void write(EditKind edit, uint64_t hash, std::string_view records, kernel::Time time,
                     std::string& out);
-  void note(Edit edit, uint64_t hash, std::string_view records, kernel::Time time);
+  void note(EditKind edit, uint64_t hash, std::string_view records, kernel::Time time);
   Partition& find_or_add(uint64_t hash);
   void set(uint64_t hash, std::string_view records, kernel::Time time);
 
   List list_;
   HashIndex index_;
-  std::unordered_map<uint64_t, Garbage> garbage_;
+  std::unordered_map<uint64_t, Tombstones> garbage_;
   size_t record_bytes_ = 0;
   bool is_new_ = true;  // the next snapshot is a full one, so edits are not logged
   std::string edits_;   // the log of changes since the last snapshot

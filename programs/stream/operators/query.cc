@@ -64,7 +64,7 @@ size_t QueryOperator::bytes() const {
   return bytes;
 }
 
-Result<SavedState> QueryOperator::save(Scope scope) {
+Result<SavedState> QueryOperator::save(SnapshotScope scope) {
   SavedState state;
   for (auto& [begin, inputs] : open_) {
     for (size_t input = 0; input < inputs.size(); ++input) {
@@ -76,7 +76,7 @@ Result<SavedState> QueryOperator::save(Scope scope) {
   return state;
 }
 
-Status QueryOperator::restore(const FoundState& state) {
+Status QueryOperator::restore(const RestoredState& state) {
   for (const auto& [key, pieces] : state.sections) {
     const auto& [begin, input] = key;
     if (input >= windows_.size()) {

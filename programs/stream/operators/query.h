@@ -25,10 +25,10 @@ class QueryOperator final : public Operator {
     }
     return on_time(now());
   }
-  [[nodiscard]] Result<SavedState> save(Scope scope) override;
-  [[nodiscard]] Status restore(const FoundState& state) override;
-  [[nodiscard]] Result<std::string> join_pieces(const SavedState::Key& section,
-                                                const kernel::Pieces& pieces) const override {
+  [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
+  [[nodiscard]] Status restore(const RestoredState& state) override;
+  [[nodiscard]] Result<std::string> join_pieces(
+      const SavedState::Key& section, const kernel::SnapshotChain& pieces) const override {
     return join_rows(*query_, section.second, pieces);
   }
   [[nodiscard]] Status show(size_t input, const ShowRows& visit) override {

@@ -19,7 +19,7 @@ constexpr Time kSweepsPerTtl = 4;
 
 }  // namespace
 
-void Difference::add(std::string_view row, int64_t count) {
+void RowDelta::add(std::string_view row, int64_t count) {
   // On a hash collision with a different row, probe hash + 1, hash + 2 and so on.
   for (uint64_t hash = std::hash<std::string_view>()(row);; ++hash) {
     const size_t position = index_.insert(hash, entries_.size());
@@ -35,7 +35,7 @@ void Difference::add(std::string_view row, int64_t count) {
   }
 }
 
-std::vector<std::string_view> Difference::rows(bool are_taken_back) const {
+std::vector<std::string_view> RowDelta::rows(bool are_taken_back) const {
   std::vector<std::string_view> rows;
   for (const Entry& entry : entries_) {
     const int64_t count = are_taken_back ? -entry.count : entry.count;
@@ -44,7 +44,7 @@ std::vector<std::string_view> Difference::rows(bool are_taken_back) const {
   return rows;
 }
 
-Status RoundOperator::push(size_t input, Batch& batch) {
+Status MiniBatchOperator::push(size_t input, Batch& batch) {
   const kernel::RowFormat& format = node_.formats[input];
   const std::vector<uint64_t> hashes = kernel::numbers_in(batch, format.columns() - 1);
   const std::vector<bool> are_taken_back = kernel::flags_in(batch, format.columns());
@@ -53,14 +53,15 @@ Status RoundOperator::push(size_t input, Batch& batch) {
   });
 }
 
-void RoundOperator::wait(size_t input, uint64_t hash, std::string_view head, std::string_view row) {
+void MiniBatchOperator::wait(size_t input, uint64_t hash, std::string_view head,
+                             std::string_view row) {
   record_.clear();
   Writer(record_).varint(head.size() + row.size());
   waiting_[input].append(hash, record_.append(head).append(row), now());
   ++arrived_;
 }
 
-RoundOperator::Changes RoundOperator::changes_in(std::string_view records) {
+MiniBatchOperator::Changes MiniBatchOperator::changes_in(std::string_view records) {
   Changes changes;
   each_record(records, [&changes](std::string_view record) {
     Writer(record.starts_with('-') ? changes.removed : changes.added).bytes(record.substr(1));
@@ -68,7 +69,8 @@ RoundOperator::Changes RoundOperator::changes_in(std::string_view records) {
   return changes;
 }
 
-Status RoundOperator::apply(const Changes& changes, uint64_t hash, Partitions& kept, bool is_lazy) {
+Status MiniBatchOperator::apply(const Changes& changes, uint64_t hash, Partitions& kept,
+                                bool is_lazy) {
   kept.append(hash, changes.added, now());
   const bool has_all = is_lazy ? kept.remove_lazily(hash, changes.removed, now())
                                : kept.remove(hash, changes.removed, now());
@@ -80,7 +82,7 @@ Status RoundOperator::apply(const Changes& changes, uint64_t hash, Partitions& k
   return Status::success();
 }
 
-std::vector<uint64_t> RoundOperator::expired(size_t kept, Time ttl) {
+std::vector<uint64_t> MiniBatchOperator::expired(size_t kept, Time ttl) {
   if (ttl == 0 || now() == kernel::kBeginOfTime || now() == kernel::kEndOfTime) {
     return {};
   }
@@ -92,7 +94,7 @@ std::vector<uint64_t> RoundOperator::expired(size_t kept, Time ttl) {
   return kept_[kept].idle_since(now() - ttl, now());
 }
 
-Status RoundOperator::run(const std::vector<Rows>& inputs, const kernel::Visit& visit) {
+Status MiniBatchOperator::run(const std::vector<Rows>& inputs, const kernel::BatchVisitor& visit) {
   std::vector<kernel::Rows> decoded = node_.query->make_inputs();
   std::vector<const kernel::Rows*> views;
   for (size_t input = 0; input < inputs.size(); ++input) {
@@ -104,23 +106,24 @@ Status RoundOperator::run(const std::vector<Rows>& inputs, const kernel::Visit& 
   return node_.query->run(views, visit);
 }
 
-Status RoundOperator::give(const kernel::RowFormat& format, const Rows& rows, bool are_taken_back) {
+Status MiniBatchOperator::give(const kernel::RowFormat& format, const Rows& rows,
+                               bool are_taken_back) {
   const auto hand_on = [this](Batch& batch) { return emit(batch); };
   return format.decode(rows, [&](Batch& batch) {
     return node_.is_updating ? kernel::with_flag(batch, are_taken_back, hand_on) : emit(batch);
   });
 }
 
-Status RoundOperator::give(const Difference& difference) {
+Status MiniBatchOperator::give(const RowDelta& difference) {
   if (node_.is_updating) {
     RETURN_IF_ERROR(give(node_.result, difference.rows(true), true));
   }
   return give(node_.result, difference.rows(false), false);
 }
 
-bool RoundOperator::is_full() const { return arrived_ >= std::max(kRoundRowsMax, reread_); }
+bool MiniBatchOperator::is_full() const { return arrived_ >= std::max(kRoundRowsMax, reread_); }
 
-Status RoundOperator::on_time(Time time) {
+Status MiniBatchOperator::on_time(Time time) {
   const bool is_due = waiting_.front().empty() || is_full() || Clock::now() >= next_;
   if (time == kernel::kEndOfTime || (!node_.is_updating && is_due)) {
     return run_round();
@@ -128,7 +131,7 @@ Status RoundOperator::on_time(Time time) {
   return Status::success();
 }
 
-Status RoundOperator::update() {
+Status MiniBatchOperator::update() {
   if (now() == kernel::kEndOfTime) {
     return Status::success();
   }
@@ -136,7 +139,7 @@ Status RoundOperator::update() {
   return tell_time(done_to());
 }
 
-Status RoundOperator::run_round() {
+Status MiniBatchOperator::run_round() {
   const auto begin = Clock::now();
   if (arrived_ > 0) {
     reread_ = 0;
@@ -152,7 +155,7 @@ Status RoundOperator::run_round() {
 
 // Saved state consists of sections, each identified by two numbers. Section {0, i} holds kept_[i],
 // and section {1, i} holds the rows that input i has buffered for the next round.
-Result<SavedState> RoundOperator::save(Scope scope) {
+Result<SavedState> MiniBatchOperator::save(SnapshotScope scope) {
   SavedState state;
   Writer(state.values).u64(static_cast<uint64_t>(done_to_));
   for (std::vector<Partitions>* const all : {&kept_, &waiting_}) {
@@ -163,7 +166,7 @@ Result<SavedState> RoundOperator::save(Scope scope) {
   return state;
 }
 
-Status RoundOperator::restore(const FoundState& state) {
+Status MiniBatchOperator::restore(const RestoredState& state) {
   done_to_ = std::max(done_to_, static_cast<Time>(Reader(state.values).u64()));
   for (const auto& [key, pieces] : state.sections) {
     std::vector<Partitions>& all = key.first == 1 ? waiting_ : kept_;
@@ -178,14 +181,14 @@ Status RoundOperator::restore(const FoundState& state) {
   return Status::success();
 }
 
-Result<std::string> RoundOperator::join_pieces(const SavedState::Key&,
-                                               const kernel::Pieces& pieces) const {
+Result<std::string> MiniBatchOperator::join_pieces(const SavedState::Key&,
+                                                   const kernel::SnapshotChain& pieces) const {
   Partitions partitions;
   RETURN_IF_ERROR(partitions.import(pieces));
-  return partitions.snapshot(Scope::kAll)();
+  return partitions.snapshot(SnapshotScope::kAll)();
 }
 
-size_t RoundOperator::bytes() const {
+size_t MiniBatchOperator::bytes() const {
   size_t bytes = 0;
   for (const std::vector<Partitions>* const all : {&kept_, &waiting_}) {
     for (const Partitions& partitions : *all) {
@@ -195,7 +198,7 @@ size_t RoundOperator::bytes() const {
   return bytes;
 }
 
-void RoundOperator::clear() {
+void MiniBatchOperator::clear() {
   Operator::clear();
   waiting_.assign(waiting_.size(), {});
   kept_.assign(kept_.size(), {});

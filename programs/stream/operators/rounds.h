@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// RoundOperator: buffers rows, and processes them together in a round (a micro-batch).
+// MiniBatchOperator: buffers rows, and processes them together in a round (a micro-batch).
 //
 // A query that can revise its earlier output emits a stream of insertions and retractions. The
 // operators of a graph run their rounds in topological order. After that, the result reflects
@@ -25,9 +25,9 @@
 
 namespace quorate::stream {
 
-// Difference: the net change of a multiset of rows. Insertions and retractions of equal rows cancel
+// The net change of a multiset of rows. Insertions and retractions of equal rows cancel
 // out.
-class Difference {
+class RowDelta {
  public:
   void add(std::string_view row, int64_t count);
   // Returns the retracted or the inserted rows, in the order in which they were first added. The
@@ -49,7 +49,7 @@ class Difference {
   HashIndex index_;
 };
 
-class RoundOperator : public Operator {
+class MiniBatchOperator : public Operator {
  public:
   // Buffers a batch. The default implementation expects the columns of node_.formats[input], the
   // last of which is the hash of the key. One extra BOOLEAN column must follow, which is true for a
@@ -63,10 +63,10 @@ class RoundOperator : public Operator {
     return update();
   }
   [[nodiscard]] bool is_full() const override;
-  [[nodiscard]] Result<SavedState> save(Scope scope) override;
-  [[nodiscard]] Status restore(const FoundState& state) override;
+  [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
+  [[nodiscard]] Status restore(const RestoredState& state) override;
   [[nodiscard]] Result<std::string> join_pieces(const SavedState::Key& section,
-                                                const kernel::Pieces& pieces) const override;
+                                                const kernel::SnapshotChain& pieces) const override;
   [[nodiscard]] size_t bytes() const override;
   void clear() override;
 
@@ -79,7 +79,7 @@ class RoundOperator : public Operator {
   using Rows = std::vector<std::string_view>;
 
   // `node` is the operator's node in the query plan, and must outlive the operator.
-  RoundOperator(const kernel::Node& node, size_t kept)
+  MiniBatchOperator(const kernel::Node& node, size_t kept)
       : Operator(node.inputs.size()), node_(node), waiting_(node.inputs.size()), kept_(kept) {}
 
   [[nodiscard]] virtual Status round() = 0;
@@ -95,9 +95,9 @@ class RoundOperator : public Operator {
   // them takes a full scan, so that is done only a few times per TTL; other calls return nothing.
   [[nodiscard]] std::vector<uint64_t> expired(size_t kept, Time ttl);
   // Runs this operator's query. inputs[i] holds the rows of input i.
-  [[nodiscard]] Status run(const std::vector<Rows>& inputs, const kernel::Visit& visit);
+  [[nodiscard]] Status run(const std::vector<Rows>& inputs, const kernel::BatchVisitor& visit);
   [[nodiscard]] Status give(const kernel::RowFormat& format, const Rows& rows, bool are_taken_back);
-  [[nodiscard]] Status give(const Difference& difference);
+  [[nodiscard]] Status give(const RowDelta& difference);
 
   const kernel::Node& node_;
   std::vector<Partitions> waiting_;  // for each input, the rows buffered for the next round

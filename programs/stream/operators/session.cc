@@ -42,8 +42,8 @@ Status SessionOperator::push(size_t, Batch& batch) {
 
 void SessionOperator::note(uint64_t key, Time time) {
   const Time end = time + window_.size;
-  const auto [found, is_new] = spans_.try_emplace(key, Span{time, end});
-  Span& first = found->second;
+  const auto [found, is_new] = spans_.try_emplace(key, TimeRange{time, end});
+  TimeRange& first = found->second;
   if (is_new || time > first.end) {
     // Only the earliest session of each key is tracked. A row of a later session can be ignored for
     // now, because it goes through push() again once the earliest session has been emitted.
@@ -127,7 +127,7 @@ Status SessionOperator::sort_out(Batch& sessions, Time time, std::map<Time, std:
   return result;
 }
 
-Result<SavedState> SessionOperator::save(Scope scope) {
+Result<SavedState> SessionOperator::save(SnapshotScope scope) {
   SavedState state;
   Writer(state.values).u64(static_cast<uint64_t>(closed_to_));
   auto snapshot = rows_.front().snapshot(scope);
@@ -136,7 +136,7 @@ Result<SavedState> SessionOperator::save(Scope scope) {
   return state;
 }
 
-Status SessionOperator::restore(const FoundState& state) {
+Status SessionOperator::restore(const RestoredState& state) {
   closed_to_ = std::max(closed_to_, static_cast<Time>(Reader(state.values).u64()));
   std::vector<kernel::Rows> more = query_->make_inputs();
   for (const auto& [key, pieces] : state.sections) {

@@ -31,10 +31,10 @@ class SessionOperator final : public Operator {
         rows_(query_->make_inputs()) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
-  [[nodiscard]] Result<SavedState> save(Scope scope) override;
-  [[nodiscard]] Status restore(const FoundState& state) override;
-  [[nodiscard]] Result<std::string> join_pieces(const SavedState::Key& section,
-                                                const kernel::Pieces& pieces) const override {
+  [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
+  [[nodiscard]] Status restore(const RestoredState& state) override;
+  [[nodiscard]] Result<std::string> join_pieces(
+      const SavedState::Key& section, const kernel::SnapshotChain& pieces) const override {
     return join_rows(*query_, section.second, pieces);
   }
   [[nodiscard]] Status show(size_t, const ShowRows& visit) override {
@@ -48,7 +48,7 @@ class SessionOperator final : public Operator {
   }
 
  private:
-  struct Span {
+  struct TimeRange {
     Time begin = 0;
     Time end = 0;  // time of the last row plus the gap
   };
@@ -65,9 +65,9 @@ class SessionOperator final : public Operator {
   // If true, sessions are emitted in the order of their end times, with a call of end_window()
   // downstream after each end time.
   const bool is_ordered_;
-  std::vector<kernel::Rows> rows_;            // one element: the rows of open sessions
-  std::unordered_map<uint64_t, Span> spans_;  // the earliest open session of each key, by hash
-  Time closed_to_ = kernel::kBeginOfTime;     // sessions that end before this time are closed
+  std::vector<kernel::Rows> rows_;                 // one element: the rows of open sessions
+  std::unordered_map<uint64_t, TimeRange> spans_;  // the earliest open session of each key, by hash
+  Time closed_to_ = kernel::kBeginOfTime;          // sessions that end before this time are closed
 };
 
 }  // namespace quorate::stream

@@ -43,7 +43,7 @@ Status UniqueOperator::give(Batch& batch) {
   return emit(batch);
 }
 
-Result<SavedState> UniqueOperator::save(Scope) {
+Result<SavedState> UniqueOperator::save(SnapshotScope) {
   SavedState state;
   Writer writer(state.values);
   for (const auto& [end, batches] : waiting_) {
@@ -53,7 +53,7 @@ Result<SavedState> UniqueOperator::save(Scope) {
   return state;
 }
 
-Status UniqueOperator::restore(const FoundState& state) {
+Status UniqueOperator::restore(const RestoredState& state) {
   Reader reader(state.values);
   while (reader.ok() && reader.left() > 0) {
     const auto end = static_cast<Time>(reader.u64());

@@ -24,8 +24,8 @@ class UniqueOperator final : public Operator {
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status end_window(Time end) override;
-  [[nodiscard]] Result<SavedState> save(Scope scope) override;
-  [[nodiscard]] Status restore(const FoundState& state) override;
+  [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
+  [[nodiscard]] Status restore(const RestoredState& state) override;
   [[nodiscard]] size_t bytes() const override;
   void clear() override { waiting_.clear(); }
 

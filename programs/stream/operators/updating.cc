@@ -12,8 +12,8 @@
 namespace quorate::stream {
 namespace {
 
-// Indexes into kept_, the stored state of a TotalsOperator. kept_[kGroups] has two records per
-// group: the last result (prefix kResultMark) and the aggregate state (prefix kStateMark).
+// Indexes into kept_, the stored state of a RunningTotalsOperator. kept_[kGroups] has two records
+// per group: the last result (prefix kResultMark) and the aggregate state (prefix kStateMark).
 constexpr size_t kGroups = 0;
 // kept_[kValues] has the values that DISTINCT aggregates have seen. Each record consists of the
 // hash of the group, the index of the function, and the group's key with the value.
@@ -68,7 +68,7 @@ Status show_records(const Partitions& kept, const kernel::RowFormat& format,
 
 }  // namespace
 
-Status TotalsOperator::push(size_t, Batch& batch) {
+Status RunningTotalsOperator::push(size_t, Batch& batch) {
   sample_.choose(batch.rows(), [&](size_t row) {
     if (std::string key = kernel::key_of(*node_.aggregation, batch, row); !key.empty()) {
       note_key(std::move(key));
@@ -78,13 +78,13 @@ Status TotalsOperator::push(size_t, Batch& batch) {
   return fresh_.push(batch);
 }
 
-bool TotalsOperator::is_full() const { return fresh_.groups() >= kFreshGroupsMax; }
+bool RunningTotalsOperator::is_full() const { return fresh_.groups() >= kFreshGroupsMax; }
 
-Status TotalsOperator::round() {
+Status RunningTotalsOperator::round() {
   if (arrived_ > 0 || (node_.is_one_group && kept_[kGroups].empty())) {
     Status status;
-    kernel::Groups fresh =
-        std::exchange(fresh_, kernel::Groups(node_.aggregation, fresh_.groups()));
+    kernel::GroupStates fresh =
+        std::exchange(fresh_, kernel::GroupStates(node_.aggregation, fresh_.groups()));
     RETURN_IF_ERROR(fresh.drain(
         [&](size_t function, const Batch& rows) { return new_values(function, rows, status); },
         [this](Batch& states) { return add(states); }));
@@ -95,8 +95,8 @@ Status TotalsOperator::round() {
 
 // Records the values of a DISTINCT aggregate, and returns the rows whose value is new for its
 // group.
-std::vector<uint32_t> TotalsOperator::new_values(size_t function, const Batch& values,
-                                                 Status& status) {
+std::vector<uint32_t> RunningTotalsOperator::new_values(size_t function, const Batch& values,
+                                                        Status& status) {
   std::vector<size_t> columns(values.columns());
   std::iota(columns.begin(), columns.end(), 0);
   const std::vector<uint64_t> groups = kernel::hashes_of_first(values, node_.keys.size());
@@ -123,7 +123,7 @@ std::vector<uint32_t> TotalsOperator::new_values(size_t function, const Batch& v
 
 // `states` holds the partial aggregates of newly arrived rows, by group. Merges them into the
 // stored aggregates, and emits the results that have changed.
-Status TotalsOperator::add(Batch& states) {
+Status RunningTotalsOperator::add(Batch& states) {
   const std::vector<uint64_t> keys = kernel::hashes_of_first(states, node_.keys.size());
   kept_[kGroups].prefetch(keys);
   HashIndex index;
@@ -156,7 +156,7 @@ Status TotalsOperator::add(Batch& states) {
     });
     return status;
   };
-  const auto old_then_new = [&](const kernel::Visit& visit) {
+  const auto old_then_new = [&](const kernel::BatchVisitor& visit) {
     RETURN_IF_ERROR(node_.formats[1].decode(old, visit));
     return visit(states);
   };
@@ -180,7 +180,7 @@ Status TotalsOperator::add(Batch& states) {
   return Status::success();
 }
 
-Status TotalsOperator::expire() {
+Status RunningTotalsOperator::expire() {
   const std::vector<uint64_t> hashes = expired(kGroups, node_.ttls[0]);
   if (hashes.empty()) {
     return Status::success();
@@ -208,33 +208,33 @@ Status TotalsOperator::expire() {
   return Status::success();
 }
 
-Result<SavedState> TotalsOperator::save(Scope scope) {
-  auto state = RoundOperator::save(scope);
+Result<SavedState> RunningTotalsOperator::save(SnapshotScope scope) {
+  auto state = MiniBatchOperator::save(scope);
   if (state.ok() && arrived_ > 0) {
     state->sections[kFreshGroups] = fresh_.snapshot(scope);
   }
   return state;
 }
 
-Status TotalsOperator::restore(const FoundState& state) {
+Status RunningTotalsOperator::restore(const RestoredState& state) {
   if (const auto fresh = state.sections.find(kFreshGroups); fresh != state.sections.end()) {
     RETURN_IF_ERROR(fresh_.import(fresh->second));
     ++arrived_;
   }
-  return RoundOperator::restore(state);
+  return MiniBatchOperator::restore(state);
 }
 
-Result<std::string> TotalsOperator::join_pieces(const SavedState::Key& section,
-                                                const kernel::Pieces& pieces) const {
+Result<std::string> RunningTotalsOperator::join_pieces(const SavedState::Key& section,
+                                                       const kernel::SnapshotChain& pieces) const {
   if (section != kFreshGroups) {
-    return RoundOperator::join_pieces(section, pieces);
+    return MiniBatchOperator::join_pieces(section, pieces);
   }
-  kernel::Groups groups(node_.aggregation);
+  kernel::GroupStates groups(node_.aggregation);
   RETURN_IF_ERROR(groups.import(pieces));
-  return groups.snapshot(Scope::kAll)();
+  return groups.snapshot(SnapshotScope::kAll)();
 }
 
-Status TotalsOperator::show(size_t, const ShowRows& visit) {
+Status RunningTotalsOperator::show(size_t, const ShowRows& visit) {
   Rows results;
   for (const auto& [hash, partition] : kept_[kGroups].all()) {
     list_marked(kResultMark, partition.records, results);
@@ -242,9 +242,9 @@ Status TotalsOperator::show(size_t, const ShowRows& visit) {
   return node_.formats[0].decode(results, visit);
 }
 
-void TotalsOperator::clear() {
-  RoundOperator::clear();
-  fresh_ = kernel::Groups(node_.aggregation);
+void RunningTotalsOperator::clear() {
+  MiniBatchOperator::clear();
+  fresh_ = kernel::GroupStates(node_.aggregation);
 }
 
 // Processes one micro-batch (round): updates the result of each changed partition, which is the set
@@ -282,7 +282,7 @@ Status PartitionsOperator::round() {
   RETURN_IF_ERROR(adjust(large, hashes));
   RETURN_IF_ERROR(compute(hashes, further));
   hashes.clear();
-  Difference gone;
+  RowDelta gone;
   for (size_t input = 0; input < waiting_.size(); ++input) {
     for (const uint64_t hash : expired(input, node_.ttls[input])) {
       if (node_.keeps_result_only) {
@@ -303,7 +303,7 @@ Status PartitionsOperator::compute(const std::vector<uint64_t>& hashes, const Ro
   }
   std::unordered_map<uint64_t, std::string> results;
   std::vector<Rows> inputs(waiting_.size());
-  Difference difference;
+  RowDelta difference;
   for (const uint64_t hash : hashes) {
     if (!results.try_emplace(hash).second) {
       continue;
@@ -352,7 +352,7 @@ bool PartitionsOperator::should_adjust(uint64_t hash, const Changes& changes) co
 
 Status PartitionsOperator::adjust(const std::map<uint64_t, Changes>& groups,
                                   std::vector<uint64_t>& stale) {
-  Difference input;
+  RowDelta input;
   for (const auto& [hash, changes] : groups) {
     each_record(changes.added, [&](std::string_view row) { input.add(row, 1); });
     each_record(changes.removed, [&](std::string_view row) { input.add(row, -1); });
@@ -365,9 +365,9 @@ Status PartitionsOperator::adjust(const std::map<uint64_t, Changes>& groups,
       }));
     }
   }
-  Difference output;
+  RowDelta output;
   for (const auto& [hash, changes] : groups) {
-    kernel::SumChange change;
+    kernel::AggregateDelta change;
     list_records(kept_.back().find(hash), change.before);
     list_records(results[hash].added, change.added);
     list_records(results[hash].removed, change.removed);
@@ -413,7 +413,7 @@ Status UpdatingJoinOperator::round() {
       keys[hash].sides[side].removed = kept_[side].find(hash);
     }
   }
-  Difference difference;
+  RowDelta difference;
   RETURN_IF_ERROR(add_join(keys, false, difference));
   for (const auto& [hash, key] : keys) {
     // apply() restarts the key's TTL even on an unchanged side of the join, so that the key's rows
@@ -426,7 +426,7 @@ Status UpdatingJoinOperator::round() {
   return give(difference);
 }
 
-Status UpdatingJoinOperator::add_join(const Keys& keys, bool is_after, Difference& difference) {
+Status UpdatingJoinOperator::add_join(const Keys& keys, bool is_after, RowDelta& difference) {
   std::vector<Rows> inputs(2);
   for (const auto& [hash, key] : keys) {
     for (const size_t side : {0, 1}) {
@@ -463,7 +463,7 @@ Status UpsertOperator::push(size_t, Batch& batch) {
 }
 
 Status UpsertOperator::round() {
-  Difference difference;
+  RowDelta difference;
   const auto count = [&difference](std::string_view records, int64_t sign) {
     each_record(records,
                 [&](std::string_view record) { difference.add(behind_key(record), sign); });
@@ -508,7 +508,7 @@ Status ChangesOperator::push(size_t, Batch& batch) {
 }
 
 Status ChangesOperator::round() {
-  Difference difference;
+  RowDelta difference;
   each_record(waiting_[0].find(0), [&difference](std::string_view record) {
     difference.add(record.substr(1), record.starts_with('-') ? -1 : 1);
   });

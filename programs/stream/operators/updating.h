@@ -11,22 +11,24 @@
 
 namespace quorate::stream {
 
-// TotalsOperator: GROUP BY without a window, over append-only input. It stores no rows. For each
-// group, it stores the aggregate states, the last result, and the values that DISTINCT aggregates
-// have seen.
-class TotalsOperator final : public RoundOperator {
+// RunningTotalsOperator: GROUP BY without a window, over append-only input. It stores no rows. For
+// each group, it stores the aggregate states, the last result, and the values that DISTINCT
+// aggregates have seen.
+class RunningTotalsOperator final : public MiniBatchOperator {
  public:
-  explicit TotalsOperator(const kernel::Node& node)
-      : RoundOperator(node, 2), fresh_(node.aggregation) {}
+  explicit RunningTotalsOperator(const kernel::Node& node)
+      : MiniBatchOperator(node, 2), fresh_(node.aggregation) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] bool is_full() const override;
-  [[nodiscard]] Result<SavedState> save(Scope scope) override;
-  [[nodiscard]] Status restore(const FoundState& state) override;
+  [[nodiscard]] Result<SavedState> save(SnapshotScope scope) override;
+  [[nodiscard]] Status restore(const RestoredState& state) override;
   [[nodiscard]] Result<std::string> join_pieces(const SavedState::Key& section,
-                                                const kernel::Pieces& pieces) const override;
+                                                const kernel::SnapshotChain& pieces) const override;
   [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
-  [[nodiscard]] size_t bytes() const override { return RoundOperator::bytes() + fresh_.bytes(); }
+  [[nodiscard]] size_t bytes() const override {
+    return MiniBatchOperator::bytes() + fresh_.bytes();
+  }
   void clear() override;
 
  private:
@@ -44,19 +46,19 @@ class TotalsOperator final : public RoundOperator {
   [[nodiscard]] Status add(Batch& states);
   [[nodiscard]] Status expire();
 
-  kernel::Groups fresh_;  // aggregates the rows that have arrived since the last round
+  kernel::GroupStates fresh_;  // aggregates the rows that have arrived since the last round
   std::vector<Group> groups_ = std::vector<Group>(kernel::kBatchRowsMax);  // scratch space of add()
-  Sample sample_;
+  RowSampler sample_;
 };
 
 // PartitionsOperator runs its query over all rows of the changed keys, and emits the difference
 // from their previous result. That result is stored rather than recomputed, because a retraction
 // must match the row that was emitted, and a query such as a top-n may break ties differently each
 // time.
-class PartitionsOperator final : public RoundOperator {
+class PartitionsOperator final : public MiniBatchOperator {
  public:
   explicit PartitionsOperator(const kernel::Node& node)
-      : RoundOperator(node, node.keeps_result_only ? 1 : node.inputs.size() + 1) {}
+      : MiniBatchOperator(node, node.keeps_result_only ? 1 : node.inputs.size() + 1) {}
   [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
 
  private:
@@ -78,9 +80,9 @@ class PartitionsOperator final : public RoundOperator {
 // new rows, and emits the difference. There is a shortcut if only one side has changed and its rows
 // can be joined independently of each other (Node::is_linear). Then only the changed rows are
 // joined with the other side.
-class UpdatingJoinOperator final : public RoundOperator {
+class UpdatingJoinOperator final : public MiniBatchOperator {
  public:
-  explicit UpdatingJoinOperator(const kernel::Node& node) : RoundOperator(node, 2) {}
+  explicit UpdatingJoinOperator(const kernel::Node& node) : MiniBatchOperator(node, 2) {}
   [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
 
  private:
@@ -93,14 +95,14 @@ class UpdatingJoinOperator final : public RoundOperator {
   using Keys = std::unordered_map<uint64_t, Key>;
 
   [[nodiscard]] Status round() override;
-  [[nodiscard]] Status add_join(const Keys& keys, bool is_after, Difference& difference);
+  [[nodiscard]] Status add_join(const Keys& keys, bool is_after, RowDelta& difference);
 };
 
 // UpsertOperator reads a changelog table. It stores the newest row of each key, and retracts that
 // row when a newer one replaces it.
-class UpsertOperator final : public RoundOperator {
+class UpsertOperator final : public MiniBatchOperator {
  public:
-  explicit UpsertOperator(const kernel::Node& node) : RoundOperator(node, 1) {}
+  explicit UpsertOperator(const kernel::Node& node) : MiniBatchOperator(node, 1) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status show(size_t input, const ShowRows& visit) override;
 
@@ -111,9 +113,9 @@ class UpsertOperator final : public RoundOperator {
 // ChangesOperator turns the output of a query that can retract rows into changes for the sink. If
 // the sink has a key, a retraction and a new row with the same key become a single update. The
 // operator fails if two current result rows have the same sink key.
-class ChangesOperator final : public RoundOperator {
+class ChangesOperator final : public MiniBatchOperator {
  public:
-  explicit ChangesOperator(const kernel::Node& node) : RoundOperator(node, 1) {}
+  explicit ChangesOperator(const kernel::Node& node) : MiniBatchOperator(node, 1) {}
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
 
  private:

@@ -62,12 +62,13 @@ Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker, const std::
 // Checks that the job is still assigned to this worker, by sending the worker's heartbeat. The
 // response lists the worker's jobs.
 Status check_assignment(Client& client, const Assignment& assignment) {
-  const auto said = ask(client, verbs::Beat{assignment.worker.name, assignment.worker.pool}).wait();
+  const auto said =
+      ask(client, verbs::Heartbeat{assignment.worker.name, assignment.worker.pool}).wait();
   if (!said.ok() && said.status().code() != Code::kNotFound) {
     return said.status();
   }
   const bool is_ours = said.ok() && std::ranges::count(said->jobs, Token(assignment.token),
-                                                       &verbs::Beaten::Job::token) > 0;
+                                                       &verbs::HeartbeatResult::Job::token) > 0;
   if (!is_ours) {
     return Status(Code::kLeaseLost, "the job has ended or was moved to another worker");
   }
@@ -88,14 +89,14 @@ Status under_fence(const Status& status) {
   return status;
 }
 
-Status end_assignment(Client& client, const Assignment& assignment, verbs::Outcome outcome,
+Status end_assignment(Client& client, const Assignment& assignment, verbs::AttemptOutcome outcome,
                       std::string_view error) {
-  const verbs::End end = {.worker = assignment.worker.name,
-                          .pool = assignment.worker.pool,
-                          .job = assignment.job,
-                          .token = Token(assignment.token),
-                          .outcome = outcome,
-                          .error = error.substr(0, limits::kStreamErrorBytesMax)};
+  const verbs::EndAttempt end = {.worker = assignment.worker.name,
+                                 .pool = assignment.worker.pool,
+                                 .job = assignment.job,
+                                 .token = Token(assignment.token),
+                                 .outcome = outcome,
+                                 .error = error.substr(0, limits::kStreamErrorBytesMax)};
   return ask(client, end).wait();
 }
 

@@ -17,8 +17,8 @@ namespace quorate::stream {
 namespace verbs = service::stream;
 
 template <class V>
-[[nodiscard]] wire::Asked<V> ask(Client& client, const V& verb, Duration wait = {}) {
-  return wire::Asked<V>(client, "stream", verb, wait);
+[[nodiscard]] wire::PendingCall<V> ask(Client& client, const V& verb, Duration wait = {}) {
+  return wire::PendingCall<V>(client, "stream", verb, wait);
 }
 
 struct WorkerOptions {
@@ -102,6 +102,6 @@ struct Assignment {
 
 // Tells the cluster how the attempt ended.
 [[nodiscard]] Status end_assignment(Client& client, const Assignment& assignment,
-                                    verbs::Outcome outcome, std::string_view error);
+                                    verbs::AttemptOutcome outcome, std::string_view error);
 
 }  // namespace quorate::stream

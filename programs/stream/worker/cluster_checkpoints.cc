@@ -15,7 +15,7 @@
 namespace quorate::stream {
 
 CheckpointStore::CheckpointStore(const std::string& root)
-    : bucket_(root.starts_with(s3::kScheme) ? std::make_unique<s3::Bucket>() : nullptr) {}
+    : bucket_(root.starts_with(s3::kScheme) ? std::make_unique<s3::S3Bucket>() : nullptr) {}
 
 Status CheckpointStore::write(const std::string& place, std::string_view bytes) {
   if (bucket_ != nullptr) {
@@ -110,9 +110,9 @@ Result<std::string> unpacked(const std::string& state) {
 // Builds the request that reports a completed checkpoint to the cluster. The caller must still set
 // either `state` (the checkpoint's bytes) or `place` (the path of its file). Both arguments must
 // outlive the request, which holds views into them.
-verbs::Complete completion_of(const Checkpoint& checkpoint, const Assignment& assignment) {
-  const Load& load = checkpoint.load;
-  verbs::Complete complete = {
+verbs::CommitCheckpoint completion_of(const Checkpoint& checkpoint, const Assignment& assignment) {
+  const LoadMetrics& load = checkpoint.load;
+  verbs::CommitCheckpoint complete = {
       .worker = assignment.worker.name,
       .pool = assignment.worker.pool,
       .job = assignment.job,
@@ -178,7 +178,7 @@ class ClusterCheckpoints final : public Checkpoints {
   }
 
   Status complete(const Checkpoint& checkpoint) override {
-    verbs::Complete verb = completion_of(checkpoint, assignment_);
+    verbs::CommitCheckpoint verb = completion_of(checkpoint, assignment_);
     const std::string place = directory() + "/" + checkpoint.name.text();
     // A small checkpoint is stored in the Raft log, unless it depends on checkpoint files. Others
     // go into a file. Without --checkpoints there is no place for files, so try to compress it to
@@ -205,7 +205,7 @@ class ClusterCheckpoints final : public Checkpoints {
         has_files_ = !reply->keep.empty();
         return Status::success();
       }
-      if (row_of(reply.status().code()).retry == Retry::kNo ||
+      if (row_of(reply.status().code()).retry == RetrySafety::kNo ||
           std::chrono::steady_clock::now() > end) {
         return reply.status();
       }

@@ -30,7 +30,7 @@ class CheckpointStore {
   void remove(const std::string& place);
 
  private:
-  std::unique_ptr<s3::Bucket> bucket_;  // null for a directory
+  std::unique_ptr<s3::S3Bucket> bucket_;  // null for a directory
 };
 
 // Loads a checkpoint that the cluster has recorded. A small checkpoint is passed directly in

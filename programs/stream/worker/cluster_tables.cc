@@ -44,7 +44,7 @@ Status status_of(const Result<T>& result) {
 
 // A transaction reports success even if one of its commands fails, so the results of the commands
 // must be checked too.
-Status status_of(const Result<TxnDone>& result) {
+Status status_of(const Result<TxnResult>& result) {
   for (size_t i = 0; result.ok() && i < result->answers.size(); ++i) {
     if (result->answers[i].kind == Reply::Kind::kError) {
       return wire::status_of_error(result->answers[i].text);
@@ -119,14 +119,14 @@ class KeySink final : public Sink {
   // NULL. A row whose values are all NULL is a deletion. For a hash, each value is preceded by its
   // field name, because a row saved in a checkpoint may be written after the job has resumed with
   // different columns.
-  struct Layout {
+  struct RowEncoding {
     Type type = Type::kString;
-    kernel::Chain encode = {};
+    kernel::FilterProjectChain encode = {};
     Duration ttl = {};
     std::string prefix = {};  // the job has claimed only the keys with this prefix
   };
 
-  KeySink(Client& client, const Fence& fence, std::string table, Layout layout)
+  KeySink(Client& client, const Fence& fence, std::string table, RowEncoding layout)
       : client_(client), fence_(fence), table_(std::move(table)), layout_(std::move(layout)) {}
 
   Status push(size_t, Batch& batch) override {
@@ -227,7 +227,7 @@ class KeySink final : public Sink {
   }
 
   // Replaces the whole hash atomically, so that no reader sees a mix of old and new fields.
-  Pending<TxnDone> write_hash(const Row& row) const {
+  Pending<TxnResult> write_hash(const Row& row) const {
     const std::string key(Reader(row.first).bytes());
     Txn::Command set = {"HSET", key};
     for (Reader values(row.second); values.left() > 0;) {
@@ -285,7 +285,7 @@ class KeySink final : public Sink {
   Client& client_;
   const Fence fence_;
   const std::string table_;
-  const Layout layout_;
+  const RowEncoding layout_;
   std::map<std::string, std::string> rows_;  // the rows buffered since the last checkpoint
   size_t bytes_ = 0;
   bool is_held_ = false;
@@ -302,9 +302,10 @@ std::string exact_score(const std::string& score) {
 }
 
 // Returns the SELECT list that converts a row to the strings that KeySink writes (see
-// Layout::encode). Also sets `layout.type` to the Redis type that the table's connector writes.
+// RowEncoding::encode). Also sets `layout.type` to the Redis type that the table's connector
+// writes.
 std::string texts_of(const kernel::Table& table, const std::vector<kernel::Column>& columns,
-                     KeySink::Layout& layout) {
+                     KeySink::RowEncoding& layout) {
   const auto marked = [](const std::string& value) { return ", '=' || (" + value + ")::VARCHAR"; };
   const auto unless_deleted = [&](const std::string& value) {
     return marked(columns.back().marks_deletion
@@ -354,7 +355,7 @@ Result<std::unique_ptr<Sink>> open_keys(Client& client, const Fence& fence, kern
     return Status(Code::kInvalidArgument,
                   "table " + table.name + ": the option ttl must be a number of seconds");
   }
-  KeySink::Layout layout{.ttl = Duration::seconds(seconds)};
+  KeySink::RowEncoding layout{.ttl = Duration::seconds(seconds)};
   auto encode =
       engine.compile(columns, "SELECT " + texts_of(table, columns, layout) + " FROM edge");
   RETURN_IF_ERROR(encode);
@@ -658,12 +659,12 @@ ClusterTables::ClusterTables(Client& client, const Assignment& assignment)
       assignment_(&assignment),
       fence_(fence_of(assignment)) {}
 
-std::optional<Attempt> ClusterTables::attempt() {
+std::optional<JobAttempt> ClusterTables::attempt() {
   if (assignment_ == nullptr) {
     return std::nullopt;
   }
-  return Attempt{.name = fence_.lock + " " + std::to_string(fence_.token),
-                 .check = [this] { return check_assignment(client_, *assignment_); }};
+  return JobAttempt{.name = fence_.lock + " " + std::to_string(fence_.token),
+                    .check = [this] { return check_assignment(client_, *assignment_); }};
 }
 
 Status ClusterTables::check_marks(const std::vector<kernel::Statement>& statements,
@@ -714,8 +715,8 @@ Result<Client*> ClusterTables::client_of(const std::string& keyspace) {
   return keyspaces_[keyspace].get();
 }
 
-Result<kernel::Outside::Values> ClusterTables::look_up(const std::string& keyspace,
-                                                       const std::vector<std::string>& keys) {
+Result<kernel::ExternalFunctions::Values> ClusterTables::look_up(
+    const std::string& keyspace, const std::vector<std::string>& keys) {
   const auto client = client_of(keyspace);
   RETURN_IF_ERROR(client);
   std::vector<Pending<std::vector<std::optional<Entry>>>> calls;
@@ -723,7 +724,7 @@ Result<kernel::Outside::Values> ClusterTables::look_up(const std::string& keyspa
     const auto some = std::span(keys).subspan(begin, std::min(kLookupsAtOnce, keys.size() - begin));
     calls.push_back((*client)->get_many({some.begin(), some.end()}));
   }
-  kernel::Outside::Values values;
+  kernel::ExternalFunctions::Values values;
   for (auto& call : calls) {
     const auto entries = call.wait();
     if (!entries.ok()) {

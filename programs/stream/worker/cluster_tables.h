@@ -29,9 +29,9 @@ class ClusterTables final : public Cluster {
       const std::vector<kernel::Column>& columns) override;
   [[nodiscard]] Result<std::unique_ptr<Source>> open_source(kernel::Engine& engine,
                                                             const kernel::Table& table) override;
-  [[nodiscard]] Result<kernel::Outside::Values> look_up(
+  [[nodiscard]] Result<kernel::ExternalFunctions::Values> look_up(
       const std::string& keyspace, const std::vector<std::string>& keys) override;
-  [[nodiscard]] std::optional<Attempt> attempt() override;
+  [[nodiscard]] std::optional<JobAttempt> attempt() override;
   [[nodiscard]] Status check_marks(const std::vector<kernel::Statement>& statements,
                                    std::string_view saved) override;
   [[nodiscard]] std::string save_marks(const std::vector<std::string>& tables) override;
@@ -50,7 +50,8 @@ class ClusterTables final : public Cluster {
   // The fencing token of this attempt to run the job. Once a later attempt has written, the cluster
   // rejects writes with this token. Token 0 means that writes are not fenced.
   const Fence fence_ = {};
-  TableMarks marks_{[this](const std::string& name) { return client_of(name); }, assignment_};
+  TableVersionGuard marks_{[this](const std::string& name) { return client_of(name); },
+                           assignment_};
 };
 
 }  // namespace quorate::stream

@@ -26,7 +26,7 @@
 
 namespace quorate::stream::flink {
 
-// Gateway: a client of Apache Flink's SQL gateway, using version 1 of its REST API.
+// FlinkGateway: a client of Apache Flink's SQL gateway, using version 1 of its REST API.
 //
 //   POST /v1/sessions                              a session, which remembers tables
 //   POST /v1/sessions/S/statements                 an operation, which runs a statement
@@ -42,12 +42,12 @@ struct FlinkJob {
   }
 };
 
-class Gateway {
+class FlinkGateway {
  public:
   // The settings apply to all jobs that are submitted through this session.
-  [[nodiscard]] static Result<std::unique_ptr<Gateway>> open(
+  [[nodiscard]] static Result<std::unique_ptr<FlinkGateway>> open(
       const std::string& url, const std::map<std::string, std::string>& settings);
-  ~Gateway();
+  ~FlinkGateway();
 
   // Runs the statements, the last of which starts a job, and returns the job's id. Fails with
   // kInvalidArgument if Flink rejects a statement. After any other error, the job may have started.
@@ -58,7 +58,7 @@ class Gateway {
   [[nodiscard]] Status stop(const std::string& id);
 
  private:
-  explicit Gateway(client::Options options) : http_(std::move(options)) {}
+  explicit FlinkGateway(client::Options options) : http_(std::move(options)) {}
   [[nodiscard]] Result<boost::json::object> call(const std::string& method, const std::string& path,
                                                  const boost::json::object& body = {});
   // Runs a statement and waits for its result. `refusal` is the error code to use if Flink cannot
@@ -93,8 +93,8 @@ std::string cause_in(const std::string& text) {
 
 }  // namespace
 
-Result<std::unique_ptr<Gateway>> Gateway::open(const std::string& url,
-                                               const std::map<std::string, std::string>& settings) {
+Result<std::unique_ptr<FlinkGateway>> FlinkGateway::open(
+    const std::string& url, const std::map<std::string, std::string>& settings) {
   constexpr std::string_view kHttp = "http://";
   constexpr std::string_view kHttps = "https://";
   const bool is_tls = url.starts_with(kHttps);
@@ -103,7 +103,7 @@ Result<std::unique_ptr<Gateway>> Gateway::open(const std::string& url,
   }
   std::string node = url.substr(is_tls ? kHttps.size() : kHttp.size());
   node.resize(std::min(node.find('/'), node.size()));
-  auto gateway = std::unique_ptr<Gateway>(new Gateway({.nodes = {node}, .tls = is_tls}));
+  auto gateway = std::unique_ptr<FlinkGateway>(new FlinkGateway({.nodes = {node}, .tls = is_tls}));
   json::object properties;
   for (const auto& [name, value] : settings) {
     properties[name] = value;
@@ -114,14 +114,14 @@ Result<std::unique_ptr<Gateway>> Gateway::open(const std::string& url,
   return gateway;
 }
 
-Gateway::~Gateway() {
+FlinkGateway::~FlinkGateway() {
   if (!session_.empty()) {
     (void)call("DELETE", "/v1/sessions/" + session_);
   }
 }
 
-Result<json::object> Gateway::call(const std::string& method, const std::string& path,
-                                   const json::object& body) {
+Result<json::object> FlinkGateway::call(const std::string& method, const std::string& path,
+                                        const json::object& body) {
   const bool has_body = method == "POST";
   const auto answer = http_.call({.method = method,
                                   .target = path,
@@ -138,7 +138,7 @@ Result<json::object> Gateway::call(const std::string& method, const std::string&
   return std::move(value.as_object());
 }
 
-Result<json::object> Gateway::run(const std::string& statement, Code refusal) {
+Result<json::object> FlinkGateway::run(const std::string& statement, Code refusal) {
   const std::string session = "/v1/sessions/" + session_;
   const auto begun = call("POST", session + "/statements", {{"statement", statement}});
   RETURN_IF_ERROR(begun);
@@ -159,7 +159,7 @@ Result<json::object> Gateway::run(const std::string& statement, Code refusal) {
   }
 }
 
-Result<std::string> Gateway::submit(const std::vector<std::string>& statements) {
+Result<std::string> FlinkGateway::submit(const std::vector<std::string>& statements) {
   std::string job;
   for (const std::string& statement : statements) {
     const auto result = run(statement, Code::kInvalidArgument);
@@ -172,7 +172,7 @@ Result<std::string> Gateway::submit(const std::vector<std::string>& statements) 
   return job;
 }
 
-Result<std::vector<FlinkJob>> Gateway::jobs() {
+Result<std::vector<FlinkJob>> FlinkGateway::jobs() {
   const auto result = run("SHOW JOBS");
   RETURN_IF_ERROR(result);
   boost::system::error_code error;
@@ -199,7 +199,7 @@ Result<std::vector<FlinkJob>> Gateway::jobs() {
   return jobs;
 }
 
-Status Gateway::stop(const std::string& id) {
+Status FlinkGateway::stop(const std::string& id) {
   const Status saved = run("STOP JOB " + kernel::flink_string(id) + " WITH SAVEPOINT").status();
   if (!saved.ok()) {
     return run("STOP JOB " + kernel::flink_string(id)).status();
@@ -236,10 +236,10 @@ bool is_earlier(const std::string& name, const Assignment& assignment) {
          submitted_at < assignment.submitted_at_ms;
 }
 
-using OpenGateway = Result<std::unique_ptr<flink::Gateway>>;
+using OpenGateway = Result<std::unique_ptr<flink::FlinkGateway>>;
 
 OpenGateway open(const Assignment& assignment) {
-  return flink::Gateway::open(
+  return flink::FlinkGateway::open(
       assignment.runner.substr(kFlink.size()),
       {{"pipeline.name", name_of(assignment)},
        {"parallelism.default", std::to_string(assignment.parallel)},
@@ -269,7 +269,8 @@ std::vector<std::string> restart_settings(uint64_t failures_max) {
 // previous attempt died before recording the ID, that job is reused. If the user has resubmitted
 // the job, the earlier submission is stopped first. Flink may still be running that submission if
 // no worker was alive to stop it.
-Result<std::string> start(Client& client, flink::Gateway& gateway, const Assignment& assignment) {
+Result<std::string> start(Client& client, flink::FlinkGateway& gateway,
+                          const Assignment& assignment) {
   const auto jobs = gateway.jobs();
   RETURN_IF_ERROR(jobs);
   for (const flink::FlinkJob& job : *jobs) {
@@ -277,7 +278,8 @@ Result<std::string> start(Client& client, flink::Gateway& gateway, const Assignm
       RETURN_IF_ERROR(gateway.stop(job.id));
     }
   }
-  TableMarks marks([&client](const std::string&) { return Result<Client*>(&client); }, &assignment);
+  TableVersionGuard marks([&client](const std::string&) { return Result<Client*>(&client); },
+                          &assignment);
   std::vector<std::string> sinks;
   const auto translated = flink::translate({{assignment.job, assignment.script}},
                                            assignment.worker.pool + "/" + assignment.job,
@@ -323,7 +325,7 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
   for (; !is_unwanted; std::this_thread::sleep_for(kStatusPollInterval)) {
     const auto jobs =
         gateway.ok() ? (*gateway)->jobs() : Result<std::vector<flink::FlinkJob>>(gateway.status());
-    if (row_of(jobs.status().code()).retry != Retry::kNo) {
+    if (row_of(jobs.status().code()).retry != RetrySafety::kNo) {
       if (auto again = open(assignment); again.ok()) {
         gateway = std::move(again);
       }
@@ -355,7 +357,7 @@ Status follow(OpenGateway& gateway, const std::string& id, const Assignment& ass
 
 // Called after SIGTERM. Stops the Flink job if the user has cancelled, removed or resubmitted the
 // job. If the job has only moved to another worker, the Flink job keeps running.
-Status leave(Client& client, flink::Gateway& gateway, const std::string& id,
+Status leave(Client& client, flink::FlinkGateway& gateway, const std::string& id,
              const Assignment& assignment) {
   const auto job = ask(client, verbs::Info{assignment.job, assignment.worker.pool}).wait();
   if (!job.ok() && job.status().code() != Code::kNotFound) {

@@ -519,10 +519,10 @@ std::string insert_of(const kernel::Statement& query, size_t columns, bool is_ch
          flink.select + "))";
 }
 
-// Translation: the statements for one job.
-class Translation {
+// The statements for one job.
+class FlinkTranslation {
  public:
-  explicit Translation(std::string job) : job_(std::move(job)) {}
+  explicit FlinkTranslation(std::string job) : job_(std::move(job)) {}
 
   Status add(const kernel::Statement& statement) {
     using enum kernel::Statement::Kind;
@@ -624,12 +624,12 @@ Result<std::vector<std::string>> translate(const std::vector<Script>& scripts,
   kernel::Engine& checker = **engine;
   checker.only_check();
   checker.translate_for_flink();
-  const auto made = Job::make(scripts, Job::Output::kRefused, nullptr, std::move(*engine));
+  const auto made = Job::make(scripts, Job::OutputMode::kRefused, nullptr, std::move(*engine));
   RETURN_IF_ERROR(made);
   if (checker.has_stopped_checking()) {
     return unsupported("statements that use a worker's local files or DuckDB extensions");
   }
-  Translation translation(job);
+  FlinkTranslation translation(job);
   for (const kernel::Statement& statement : (*made)->statements()) {
     const Status status = translation.add(statement);
     if (statement.place.empty()) {

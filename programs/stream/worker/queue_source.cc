@@ -100,7 +100,7 @@ class QueueSource final : public Source {
     return Status::success();
   }
 
-  Result<bool> read(const kernel::Visit& visit) override {
+  Result<bool> read(const kernel::BatchVisitor& visit) override {
     if (!decoder_) {
       auto decoder = Decoder::make(engine_, table_, "");
       RETURN_IF_ERROR(decoder);
@@ -121,11 +121,11 @@ class QueueSource final : public Source {
     const auto messages = receive(wait);
     RETURN_IF_ERROR(messages);
     is_ready_ = !messages->empty();
-    struct Fresh {
+    struct NewMessages {
       std::vector<std::string_view> bodies;
       std::vector<Message> messages;
     };
-    std::map<size_t, Fresh> fresh;  // by partition
+    std::map<size_t, NewMessages> fresh;  // by partition
     Messages known;
     for (const QueueMessage& message : *messages) {
       const std::string id = message_of(message.receipt);
@@ -284,7 +284,7 @@ class QueueSource final : public Source {
     }
   }
 
-  Status note(size_t partition, kernel::Batch& rows, const kernel::Visit& visit) {
+  Status note(size_t partition, kernel::Batch& rows, const kernel::BatchVisitor& visit) {
     for (const kernel::Time watermark : rows.times(table_.columns.size())) {
       times_[partition] = std::max(times_[partition], watermark);
     }

@@ -34,12 +34,12 @@ class Reading {
       return Status::success();
     });
   }
-  ToyQueue& queue() { return queue_; }
+  FakeQueue& queue() { return queue_; }
   Source& source() { return *source_; }
   [[nodiscard]] uint64_t rows() const { return rows_; }
 
  private:
-  ToyQueue queue_;
+  FakeQueue queue_;
   const Assignment assignment_{.worker = {.name = "w"}, .job = "clicks", .token = 7, .attempt = 1};
   std::unique_ptr<Client> client_;
   std::unique_ptr<kernel::Engine> engine_;
@@ -58,7 +58,7 @@ TEST(QueueSource, a_job_attempt_stops_consuming_once_a_later_attempt_reads_the_q
     reading.queue().has_later_attempt = true;
     std::this_thread::sleep_for(std::chrono::milliseconds(1'100));  // as if the job was suspended
     EXPECT_EQ(reading.read().status().code(), Code::kLeaseLost) << partitions;
-    for (const ToyQueue::Words& words : reading.queue().heard()) {
+    for (const FakeQueue::Words& words : reading.queue().heard()) {
       EXPECT_TRUE(words.front() == "FENCE" || words.front() == "STREAM.BEAT") << words.front();
     }
   }

@@ -80,7 +80,7 @@ class RedisSource final : public Source {
     return Status::success();
   }
 
-  Result<bool> read(const kernel::Visit& visit) override {
+  Result<bool> read(const kernel::BatchVisitor& visit) override {
     if (!decoder_) {  // the used columns are only known once all queries are planned
       auto decoder = Decoder::make(engine_, table_, "");
       RETURN_IF_ERROR(decoder);
@@ -189,7 +189,7 @@ class RedisSource final : public Source {
     return page;
   }
 
-  Status decode(const std::vector<Reply>& entries, const kernel::Visit& visit) {
+  Status decode(const std::vector<Reply>& entries, const kernel::BatchVisitor& visit) {
     std::vector<std::string> objects;
     std::vector<Message> messages;
     for (const Reply& entry : entries) {
@@ -240,7 +240,7 @@ class RedisSource final : public Source {
     std::string object = "{";
     for (size_t i = 0; i + 1 < fields.size(); i += 2) {
       if (const size_t column = find_name(fields[i].text, names_).number;
-          column != FoundName::kNone) {
+          column != ColumnMatch::kNone) {
         if (object.size() != 1) {
           object += ",";
         }

@@ -71,10 +71,10 @@ Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel:
   ClusterTables tables(client, assignment);
   // Operator state may use half of the job's memory limit. The rest is for memory that the engine
   // does not count: checkpoints, buffers and Python functions.
-  const Allowance allowance{.python = assignment.worker.python,
-                            .memory_bytes = assignment.worker.memory_bytes / 2};
-  const auto job = Job::make({{assignment.job, assignment.script}}, Job::Output::kRefused, &tables,
-                             std::move(engine), allowance);
+  const ResourceLimits allowance{.python = assignment.worker.python,
+                                 .memory_bytes = assignment.worker.memory_bytes / 2};
+  const auto job = Job::make({{assignment.job, assignment.script}}, Job::OutputMode::kRefused,
+                             &tables, std::move(engine), allowance);
   RETURN_IF_ERROR(job);
   (*job)->divide(assignment.parallel);
   (*job)->keep(cluster_checkpoints(client, assignment),
@@ -82,17 +82,17 @@ Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel:
   return (*job)->run();
 }
 
-verbs::Outcome outcome_of(const Status& status) {
+verbs::AttemptOutcome outcome_of(const Status& status) {
   if (status.ok()) {
-    return verbs::Outcome::kFinished;
+    return verbs::AttemptOutcome::kFinished;
   }
   if (status.code() == Code::kQuotaExceeded) {
-    return verbs::Outcome::kFull;
+    return verbs::AttemptOutcome::kFull;
   }
-  if (row_of(status.code()).retry == Retry::kNo) {
-    return verbs::Outcome::kHopeless;
+  if (row_of(status.code()).retry == RetrySafety::kNo) {
+    return verbs::AttemptOutcome::kHopeless;
   }
-  return verbs::Outcome::kBroken;
+  return verbs::AttemptOutcome::kBroken;
 }
 
 }  // namespace
@@ -161,7 +161,7 @@ Status export_job(const WorkerOptions& cluster, const ExportOptions& options) {
                   "cannot write " + path + ": " + (error ? error.message() : std::strerror(errno)));
   }
   ClusterTables tables(**client, cluster);
-  const auto job = Job::make({{options.job, script}}, Job::Output::kNowhere, &tables);
+  const auto job = Job::make({{options.job, script}}, Job::OutputMode::kNowhere, &tables);
   RETURN_IF_ERROR(job);
   return (*job)->export_state(*checkpoint, options.directory);
 }

@@ -154,7 +154,7 @@ std::vector<std::string> texts_in(std::string_view xml, const std::string& name)
 
 }  // namespace
 
-Bucket::Bucket()
+S3Bucket::S3Bucket()
     : credentials_{environment("AWS_ACCESS_KEY_ID", ""), environment("AWS_SECRET_ACCESS_KEY", ""),
                    region()},
       host_(host_of(endpoint())),
@@ -163,8 +163,8 @@ Bucket::Bucket()
              .try_timeout = kTimeout,
              .tls = !endpoint().starts_with("http://")}) {}
 
-client::Call Bucket::call(const std::string& method, const std::string& path,
-                          const std::string& query, std::string body) const {
+client::Call S3Bucket::call(const std::string& method, const std::string& path,
+                            const std::string& query, std::string body) const {
   client::Call call{
       .method = method, .target = query.empty() ? path : path + "?" + query, .idempotent = true};
   for (const auto& [name, value] :
@@ -175,11 +175,11 @@ client::Call Bucket::call(const std::string& method, const std::string& path,
   return call;
 }
 
-Status Bucket::put(const std::string& url, std::string bytes) {
+Status S3Bucket::put(const std::string& url, std::string bytes) {
   return http_.call(call("PUT", path_of(url), "", std::move(bytes))).status();
 }
 
-Result<std::string> Bucket::get(const std::string& url) {
+Result<std::string> S3Bucket::get(const std::string& url) {
   std::string bytes;
   RETURN_IF_ERROR(http_.stream(call("GET", path_of(url), "", ""), kTimeout, [&](std::string piece) {
     bytes += piece;
@@ -188,11 +188,11 @@ Result<std::string> Bucket::get(const std::string& url) {
   return bytes;
 }
 
-Status Bucket::remove(const std::string& url) {
+Status S3Bucket::remove(const std::string& url) {
   return http_.call(call("DELETE", path_of(url), "", "")).status();
 }
 
-Result<std::vector<std::string>> Bucket::list(const std::string& url) {
+Result<std::vector<std::string>> S3Bucket::list(const std::string& url) {
   const std::string name = url.substr(kScheme.size());
   const size_t slash = std::min(name.find('/'), name.size());
   const std::string bucket = name.substr(0, slash);

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Bucket: a client for S3 and compatible stores, such as MinIO or Ceph.
+// S3Bucket: a client for S3 and compatible stores, such as MinIO or Ceph.
 //
 // It is configured by the standard environment variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY,
 // AWS_REGION (default: us-east-1) and AWS_ENDPOINT_URL (default: AWS).
@@ -43,10 +43,10 @@ struct Request {
 
 inline constexpr std::string_view kScheme = "s3://";
 
-class Bucket {
+class S3Bucket {
  public:
   // Objects are named by their whole URL: s3://bucket/folder/name.
-  Bucket();
+  S3Bucket();
 
   [[nodiscard]] Status put(const std::string& url, std::string bytes);
   [[nodiscard]] Result<std::string> get(const std::string& url);

@@ -26,7 +26,7 @@ class SettledMessages {
   }
   // Does nothing if the message is already known.
   void add(const std::string& message, const std::string& receipt) {
-    messages_.try_emplace(message, Settled{receipt, read_for_});
+    messages_.try_emplace(message, SettledReceipt{receipt, read_for_});
   }
   void remove(const std::string& message) { messages_.erase(message); }
   // Drops the messages that can no longer be redelivered.
@@ -52,12 +52,12 @@ class SettledMessages {
   // calls means that the job was busy elsewhere, and could not have seen a redelivery.
   static constexpr auto kReadMax = std::chrono::seconds(1);
 
-  struct Settled {
+  struct SettledReceipt {
     std::string receipt;
     Clock::duration since;  // value of read_for_ when it was added
   };
 
-  std::map<std::string, Settled> messages_;
+  std::map<std::string, SettledReceipt> messages_;
   Clock::duration read_for_ = {};
   Clock::time_point read_at_;
 };

@@ -169,7 +169,7 @@ KeyRange key_range_of(const kernel::Table& table) {
   return KeyRange{key.substr(open + 1, close - open - 1), form == "'"};
 }
 
-TableMarks::TableMarks(ClientOf client_of, const Assignment* assignment)
+TableVersionGuard::TableVersionGuard(ClientOf client_of, const Assignment* assignment)
     : client_of_(std::move(client_of)),
       assignment_(assignment),
       job_(assignment == nullptr ? std::string()
@@ -178,7 +178,8 @@ TableMarks::TableMarks(ClientOf client_of, const Assignment* assignment)
       owner_(assignment == nullptr ? random_mark()
                                    : job_ + std::to_string(assignment->submitted_at_ms)) {}
 
-Status TableMarks::open(const std::vector<kernel::Statement>& statements, std::string_view saved) {
+Status TableVersionGuard::open(const std::vector<kernel::Statement>& statements,
+                               std::string_view saved) {
   std::map<std::string, const kernel::Table*> tables;
   for (const kernel::Statement& statement : statements) {
     if (statement.kind == kernel::Statement::Kind::kTable) {
@@ -208,7 +209,7 @@ Status TableMarks::open(const std::vector<kernel::Statement>& statements, std::s
 //   - Other sinks need no mark, because a replay does no harm: a replayed row overwrites its own
 //     key, and a single output file is first truncated to its size at the checkpoint.
 // Flink does not truncate files, so a job that runs on Flink treats every file as appended to.
-void TableMarks::add_sink(const kernel::Table& table, bool is_updating) {
+void TableVersionGuard::add_sink(const kernel::Table& table, bool is_updating) {
   const std::string destination = destination_of(table);
   const std::string subject = is_updating ? subject_of_updates(table) : destination;
   const bool is_in_flink = assignment_ != nullptr && !assignment_->runner.empty();
@@ -229,14 +230,15 @@ void TableMarks::add_sink(const kernel::Table& table, bool is_updating) {
   }
 }
 
-TableMarks::Mark& TableMarks::add(const kernel::Table& table, const std::string& field,
-                                  const std::string& subject) {
-  const Mark added{.keyspace = option(table, "keyspace"),
-                   .field = field,
-                   .subject = subject,
-                   .before = kFirstMark,
-                   .after = kFirstMark};
-  Mark& mark = marks_.try_emplace(std::pair(added.keyspace, field), added).first->second;
+TableVersionGuard::VersionMark& TableVersionGuard::add(const kernel::Table& table,
+                                                       const std::string& field,
+                                                       const std::string& subject) {
+  const VersionMark added{.keyspace = option(table, "keyspace"),
+                          .field = field,
+                          .subject = subject,
+                          .before = kFirstMark,
+                          .after = kFirstMark};
+  VersionMark& mark = marks_.try_emplace(std::pair(added.keyspace, field), added).first->second;
   mark.tables.insert(table.name);
   return mark;
 }
@@ -244,11 +246,11 @@ TableMarks::Mark& TableMarks::add(const kernel::Table& table, const std::string&
 // Loads the tables' version marks from a checkpoint. With --from, the checkpoint comes from another
 // job, and only one of the two jobs may continue from it. This job therefore updates the other
 // job's marks along with its own. The other job then finds a mismatch if it tries to resume.
-Status TableMarks::restore(std::string_view saved) {
+Status TableVersionGuard::restore(std::string_view saved) {
   const auto declared = marks_;
   Reader reader(saved);
   while (reader.ok() && reader.left() > 0) {
-    Mark mark{.is_restored = true};
+    VersionMark mark{.is_restored = true};
     for (std::string* text :
          {&mark.keyspace, &mark.field, &mark.subject, &mark.before, &mark.after}) {
       *text = reader.bytes();
@@ -274,7 +276,7 @@ Status TableMarks::restore(std::string_view saved) {
   return Status::success();
 }
 
-void TableMarks::advance(const std::string& table, uint64_t value) {
+void TableVersionGuard::advance(const std::string& table, uint64_t value) {
   for (auto& [name, mark] : marks_) {
     if (mark.tables.contains(table)) {
       if (value != 0) {
@@ -286,7 +288,7 @@ void TableMarks::advance(const std::string& table, uint64_t value) {
   }
 }
 
-std::string TableMarks::save() const {
+std::string TableVersionGuard::save() const {
   std::string bytes;
   for (const auto& [name, mark] : marks_) {
     for (const std::string* text :
@@ -297,7 +299,7 @@ std::string TableMarks::save() const {
   return bytes;
 }
 
-Status TableMarks::publish() {
+Status TableVersionGuard::publish() {
   Changes changes;
   for (const auto& [name, mark] : marks_) {
     if (mark.before != mark.after) {
@@ -319,7 +321,7 @@ Status TableMarks::publish() {
 // Makes this job the owner of its tables. Each iteration reads the tables' version marks and
 // owners, and writes those that need to change. The claim succeeds once a read finds all of them as
 // wanted. That last read detects another job that claims overlapping keys concurrently.
-Status TableMarks::claim() {
+Status TableVersionGuard::claim() {
   const auto client = client_of_("");
   RETURN_IF_ERROR(client);
   for (int round = 0; round < kClaimRoundsMax; ++round) {
@@ -338,7 +340,7 @@ Status TableMarks::claim() {
                 "cannot claim this job's tables: other jobs are starting with the same tables");
 }
 
-Result<TableMarks::Changes> TableMarks::plan_claim() {
+Result<TableVersionGuard::Changes> TableVersionGuard::plan_claim() {
   Changes changes;
   std::string refusals;
   for (auto& [name, mark] : marks_) {
@@ -382,7 +384,7 @@ Result<TableMarks::Changes> TableMarks::plan_claim() {
 
 // Each keyspace is updated atomically, and all jobs update the keyspaces in the same order. So if
 // two jobs claim the same tables concurrently, one of them gets all the tables.
-Result<bool> TableMarks::write(const Changes& changes) {
+Result<bool> TableVersionGuard::write(const Changes& changes) {
   for (const auto& [keyspace, fields] : changes) {
     std::vector<std::string> words = {"EVAL", kMarkScript, "1", kMarksKey};
     for (const auto& [field, values] : fields) {
@@ -401,7 +403,7 @@ Result<bool> TableMarks::write(const Changes& changes) {
   return true;
 }
 
-Result<TableMarks::Fields> TableMarks::read_fields(const Mark& mark) const {
+Result<TableVersionGuard::Fields> TableVersionGuard::read_fields(const VersionMark& mark) const {
   const auto client = client_of_(mark.keyspace);
   RETURN_IF_ERROR(client);
   const auto all = (*client)->read({"HGETALL", kMarksKey}).wait();
@@ -421,8 +423,8 @@ Result<TableMarks::Fields> TableMarks::read_fields(const Mark& mark) const {
 
 // Fails if the table belongs to another job of the cluster, and that job is still active or could
 // still write to it. `value` is the table's stored version and owner: "MARK OWNER".
-Status TableMarks::check_owner(const Mark& mark, const std::string& field,
-                               const std::string& value) const {
+Status TableVersionGuard::check_owner(const VersionMark& mark, const std::string& field,
+                                      const std::string& value) const {
   const std::string owner = after_space(value);
   const size_t first = owner.find('/');
   const size_t last = owner.rfind('/');
@@ -472,8 +474,8 @@ Status TableMarks::check_owner(const Mark& mark, const std::string& field,
 // fencing token. The partition then rejects the suspended worker's older token. The ended job can
 // still be resumed, because it would get a token that is newer than ours.
 // REQUIRES: the job is in our pool, because tokens are ordered only within a pool.
-Status TableMarks::fence_off(const Mark& mark, const std::string& pool,
-                             const std::string& job) const {
+Status TableVersionGuard::fence_off(const VersionMark& mark, const std::string& pool,
+                                    const std::string& job) const {
   const auto client = client_of_(mark.keyspace);
   RETURN_IF_ERROR(client);
   const Fence fence = fence_of({.worker = {.pool = pool}, .job = job, .token = assignment_->token});
@@ -490,7 +492,8 @@ Status TableMarks::fence_off(const Mark& mark, const std::string& pool,
   return status;
 }
 
-Result<std::string> TableMarks::find_mismatch(const Mark& mark, const Fields& fields) const {
+Result<std::string> TableVersionGuard::find_mismatch(const VersionMark& mark,
+                                                     const Fields& fields) const {
   const std::string current = before_space(fields.at(mark.field));
   if (current == mark.before || current == mark.after || current == kAcceptedMark) {
     return std::string();

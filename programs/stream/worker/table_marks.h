@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// TableMarks: lets a job change a table only if the job's state matches the table's contents, and
-// no other job has claimed the table.
+// TableVersionGuard: lets a job change a table only if the job's state matches the table's
+// contents, and no other job has claimed the table.
 //
 // Rows in a sink cannot be taken back, and a queue does not redeliver acknowledged messages. So a
 // job that started from an old savepoint, or without state, could duplicate rows, leave stale rows
@@ -39,12 +39,12 @@ struct KeyRange {
 // has_named_rows(table).
 [[nodiscard]] KeyRange key_range_of(const kernel::Table& table);
 
-class TableMarks {
+class TableVersionGuard {
  public:
   using ClientOf = std::function<Result<Client*>(const std::string& keyspace)>;
 
   // `assignment` must outlive this object. It is null for a job that runs locally.
-  TableMarks(ClientOf client_of, const Assignment* assignment);
+  TableVersionGuard(ClientOf client_of, const Assignment* assignment);
 
   // Finds the tables that need a mark. `saved` is the result of save() in the restored checkpoint,
   // or empty. Call it once, before the other functions.
@@ -61,7 +61,7 @@ class TableMarks {
   [[nodiscard]] Status publish();
 
  private:
-  struct Mark {
+  struct VersionMark {
     std::set<std::string> tables = {};  // several tables may name the same topic, for example
     std::string keyspace = {};
     std::string field = {};
@@ -80,7 +80,8 @@ class TableMarks {
   using Changes = std::map<std::string, std::map<std::string, std::pair<std::string, std::string>>>;
 
   void add_sink(const kernel::Table& table, bool is_updating);
-  Mark& add(const kernel::Table& table, const std::string& field, const std::string& subject);
+  VersionMark& add(const kernel::Table& table, const std::string& field,
+                   const std::string& subject);
   [[nodiscard]] Status restore(std::string_view saved);
   [[nodiscard]] Status claim();
   [[nodiscard]] Result<Changes> plan_claim();
@@ -90,20 +91,21 @@ class TableMarks {
 
   // Reads the hash field that stores the table's version (its mark) and owner. Also reads the
   // fields of other jobs' tables whose key ranges overlap with this table's.
-  [[nodiscard]] Result<Fields> read_fields(const Mark& mark) const;
-  [[nodiscard]] Status check_owner(const Mark& mark, const std::string& field,
+  [[nodiscard]] Result<Fields> read_fields(const VersionMark& mark) const;
+  [[nodiscard]] Status check_owner(const VersionMark& mark, const std::string& field,
                                    const std::string& value) const;
-  [[nodiscard]] Status fence_off(const Mark& mark, const std::string& pool,
+  [[nodiscard]] Status fence_off(const VersionMark& mark, const std::string& pool,
                                  const std::string& job) const;
   // Checks that the table's contents are the version that the job's restored state expects. Returns
   // a description of the mismatch, or "".
-  [[nodiscard]] Result<std::string> find_mismatch(const Mark& mark, const Fields& fields) const;
+  [[nodiscard]] Result<std::string> find_mismatch(const VersionMark& mark,
+                                                  const Fields& fields) const;
 
   const ClientOf client_of_;
   const Assignment* const assignment_;
   const std::string job_;    // POOL/JOB/; empty for a job that runs locally
   const std::string owner_;  // job_ plus the submission time; random for a local job
-  std::map<std::pair<std::string, std::string>, Mark> marks_;  // by keyspace and field
+  std::map<std::pair<std::string, std::string>, VersionMark> marks_;  // by keyspace and field
   bool has_claimed_ = false;
 };
 

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// ToyQueue: a fake node in this process, with one queue that never runs out of messages.
+// FakeQueue: a fake node in this process, with one queue that never runs out of messages.
 #pragma once
 
 #include <algorithm>
@@ -16,16 +16,16 @@
 
 namespace quorate::stream {
 
-class ToyQueue {
+class FakeQueue {
  public:
   using Words = std::vector<std::string>;
 
-  explicit ToyQueue(uint64_t partitions)
+  explicit FakeQueue(uint64_t partitions)
       : partitions_(partitions),
         acceptor_(loop_, {boost::asio::ip::make_address("127.0.0.1"), 0}),
         thread_([this] { accept(); }) {}
   // REQUIRES: the client that uses this queue has been destroyed.
-  ~ToyQueue() {
+  ~FakeQueue() {
     ended_ = true;
     boost::system::error_code ignored;
     boost::asio::ip::tcp::socket knock(loop_);
@@ -35,8 +35,8 @@ class ToyQueue {
       talk.join();
     }
   }
-  ToyQueue(const ToyQueue&) = delete;
-  ToyQueue& operator=(const ToyQueue&) = delete;
+  FakeQueue(const FakeQueue&) = delete;
+  FakeQueue& operator=(const FakeQueue&) = delete;
 
   [[nodiscard]] std::string address() const {
     return "127.0.0.1:" + std::to_string(acceptor_.local_endpoint().port());

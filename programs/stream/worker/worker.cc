@@ -65,13 +65,13 @@ uint64_t memory_of(int process) {
   return bytes;
 }
 
-Leftovers::Leftovers(Client& client, const WorkerOptions& worker)
+CheckpointCleaner::CheckpointCleaner(Client& client, const WorkerOptions& worker)
     : client_(client),
       worker_(worker),
       folder_(worker.checkpoints + "/" + percent_encode(worker.pool)),
       store_(folder_) {}
 
-void Leftovers::clean(const Jobs& started) {
+void CheckpointCleaner::clean(const Jobs& started) {
   for (const auto& [job, submissions] : started) {
     known_[job].insert(submissions.begin(), submissions.end());
   }
@@ -88,7 +88,7 @@ void Leftovers::clean(const Jobs& started) {
   std::erase_if(known_, [](const auto& job) { return job.second.empty(); });
 }
 
-void Leftovers::clean(const std::string& job, std::set<std::string>& submissions) {
+void CheckpointCleaner::clean(const std::string& job, std::set<std::string>& submissions) {
   // Deletes the files of the job's earlier submissions, except those of the newest checkpoint and
   // of savepoints. Fetch the checkpoint before the list of savepoints. A savepoint that is too new
   // for the list then refers to this checkpoint or a later one, so its files are not deleted.
@@ -130,7 +130,8 @@ void Leftovers::clean(const std::string& job, std::set<std::string>& submissions
 // Each time a job is submitted, its checkpoints get a new folder. This deletes the files in an old
 // folder, except those of the checkpoints in `needed`. Those checkpoints are still in use as
 // savepoints, or by a new submission that started from them.
-bool Leftovers::clean_folder(const std::string& folder, const std::set<std::string>& needed) {
+bool CheckpointCleaner::clean_folder(const std::string& folder,
+                                     const std::set<std::string>& needed) {
   std::vector<std::string> kept;
   for (const std::string& place : needed) {
     if (place.starts_with(folder + "/")) {
@@ -144,7 +145,7 @@ bool Leftovers::clean_folder(const std::string& folder, const std::set<std::stri
   return kept.empty();
 }
 
-Result<std::string> Leftovers::place_of(const std::string& job, uint64_t savepoint) {
+Result<std::string> CheckpointCleaner::place_of(const std::string& job, uint64_t savepoint) {
   const auto state = ask(client_, verbs::GetState{job, worker_.pool, savepoint}).wait();
   if (state.status().code() == Code::kNotFound) {
     return std::string();
@@ -237,7 +238,8 @@ void Worker::request_jobs() {
       const Assignment assignment = assignment_of(job, options_);
       if (const Status status = start(assignment); !status.ok()) {
         say(assignment.job + " could not be started: " + status.message());
-        (void)end_assignment(*client_, assignment, verbs::Outcome::kBroken, status.message());
+        (void)end_assignment(*client_, assignment, verbs::AttemptOutcome::kBroken,
+                             status.message());
       }
     }
   }
@@ -245,8 +247,8 @@ void Worker::request_jobs() {
     // STREAM.TAKE also renews the worker's lease. A worker without a free slot therefore keeps
     // sending it, but does not wait for a job.
     const bool is_full = jobs_.size() >= options_.slots;
-    const verbs::Take verb = {options_.name, options_.pool, options_.slots,
-                              Duration::millis(kLease.count())};
+    const verbs::LeaseJobs verb = {options_.name, options_.pool, options_.slots,
+                                   Duration::millis(kLease.count())};
     taking_ = ask(*waiting_, verb, Duration::millis(is_full ? 0 : kTakeWait.count()));
     take_again_ = Clock::now() + (is_full ? kBeatInterval : Clock::duration());
   }
@@ -298,7 +300,7 @@ Status Worker::start(Assignment assignment) {
   const uint64_t size = bytes.size();
   const uint64_t token = assignment.token;
   started_[assignment.job].insert(std::to_string(assignment.submitted_at_ms));
-  jobs_.emplace(token, Running{std::move(assignment), *process, Clock::now()});
+  jobs_.emplace(token, RunningJob{std::move(assignment), *process, Clock::now()});
   // If this fails, the process has died, which reap() notices.
   if (send_all(process->socket, {reinterpret_cast<const char*>(&size), sizeof(size)}).ok()) {
     (void)send_all(process->socket, bytes);
@@ -325,7 +327,7 @@ void Worker::reap() {
         why = "its process died of signal " + std::to_string(WTERMSIG(state));
       }
       say(job->second.assignment.job + ": " + why);
-      (void)end_assignment(*client_, job->second.assignment, verbs::Outcome::kBroken, why);
+      (void)end_assignment(*client_, job->second.assignment, verbs::AttemptOutcome::kBroken, why);
     }
     ::close(job->second.process.socket);
     job = jobs_.erase(job);
@@ -359,7 +361,7 @@ void Worker::beat() {
   const auto now = Clock::now();
   if (!beating_.has_value() && now >= beat_at_ + kBeatInterval) {
     beat_at_ = now;
-    beating_ = ask(*client_, verbs::Beat{options_.name, options_.pool});
+    beating_ = ask(*client_, verbs::Heartbeat{options_.name, options_.pool});
   }
 }
 
@@ -367,15 +369,15 @@ void Worker::beat() {
 // hands back listed jobs that are not running here, and kills running jobs that are not listed. The
 // list may be out of date. So a job is handed back only after a delay, and is killed only if it
 // started before the heartbeat was sent.
-void Worker::hear(const verbs::Beaten& said) {
+void Worker::hear(const verbs::HeartbeatResult& said) {
   std::set<uint64_t> wanted;
-  for (const verbs::Beaten::Job& job : said.jobs) {
+  for (const verbs::HeartbeatResult::Job& job : said.jobs) {
     const uint64_t token = job.token.value();
     wanted.insert(token);
     const auto since = missing_.try_emplace(token, Clock::now()).first->second;
     if (!jobs_.contains(token) && Clock::now() - since > 3 * kTakeWait) {
       const Assignment lost{.worker = options_, .job = std::string(job.name), .token = token};
-      (void)end_assignment(*client_, lost, verbs::Outcome::kReturned, "");
+      (void)end_assignment(*client_, lost, verbs::AttemptOutcome::kReturned, "");
     }
   }
   std::erase_if(missing_, [&](const auto& one) {

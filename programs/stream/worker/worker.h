@@ -33,7 +33,7 @@ namespace quorate::stream {
 // Returns the resident memory of a process and its descendants, excluding mapped files.
 [[nodiscard]] uint64_t memory_of(int process);
 
-// Leftovers: deletes the checkpoint files of jobs that were removed or resubmitted. PLACE is the
+// Deletes the checkpoint files of jobs that were removed or resubmitted. PLACE is the
 // value of --checkpoints.
 //
 //   PLACE/pool/job/1797994830335/12-9     a checkpoint file; 1797994830335 is when the job was
@@ -42,13 +42,13 @@ namespace quorate::stream {
 // The cluster does not track these files, and other clusters may keep files in the same place. So a
 // worker only cleans up after jobs that it has seen in its own cluster. It deletes their files once
 // the files are no longer needed.
-class Leftovers {
+class CheckpointCleaner {
  public:
   // For each job name, the times at which it was submitted, as decimal milliseconds since 1970.
   using Jobs = std::map<std::string, std::set<std::string>>;
 
   // Both arguments must outlive this object.
-  Leftovers(Client& client, const WorkerOptions& worker);
+  CheckpointCleaner(Client& client, const WorkerOptions& worker);
 
   // Runs one cleanup pass. `started` are the jobs that this worker has received since the last
   // call. The pass makes blocking calls to the cluster and the file store, so it should run on its
@@ -85,7 +85,7 @@ class Worker {
     int id = 0;       // process id; 0: none
     int socket = -1;  // its standard input
   };
-  struct Running {
+  struct RunningJob {
     Assignment assignment;
     Process process;
     Clock::time_point since;
@@ -103,7 +103,7 @@ class Worker {
   [[nodiscard]] static Result<Process> spawn();
   void request_jobs();
   void beat();
-  void hear(const verbs::Beaten& said);
+  void hear(const verbs::HeartbeatResult& said);
   // If a slot is free, starts the next job's process in advance, since the engine loads slowly.
   void prepare();
   [[nodiscard]] Status start(Assignment assignment);
@@ -120,21 +120,21 @@ class Worker {
   const std::unique_ptr<Client> client_;
   // The blocking STREAM.TAKE has its own connection, so that it does not delay heartbeats.
   const std::unique_ptr<Client> waiting_;
-  std::optional<wire::Asked<verbs::Take>> taking_;
-  std::optional<wire::Asked<verbs::Beat>> beating_;
-  Clock::time_point beat_at_;         // when the last heartbeat was sent
-  Clock::time_point take_again_;      // earliest time of the next STREAM.TAKE
-  Process next_;                      // a process started in advance for the next job
-  Clock::time_point prepare_again_;   // earliest time to start another spare
-  std::map<uint64_t, Running> jobs_;  // by token
+  std::optional<wire::PendingCall<verbs::LeaseJobs>> taking_;
+  std::optional<wire::PendingCall<verbs::Heartbeat>> beating_;
+  Clock::time_point beat_at_;            // when the last heartbeat was sent
+  Clock::time_point take_again_;         // earliest time of the next STREAM.TAKE
+  Process next_;                         // a process started in advance for the next job
+  Clock::time_point prepare_again_;      // earliest time to start another spare
+  std::map<uint64_t, RunningJob> jobs_;  // by token
 
   // Detects lost responses to STREAM.TAKE. Maps the token of each job that the cluster has assigned
   // to this worker to the time since which it is missing here. After a while, the worker returns
   // such a job to the cluster.
   std::map<uint64_t, Clock::time_point> missing_;
-  Clock::time_point weigh_again_;  // time of the next memory check
-  Leftovers::Jobs started_;        // jobs not yet passed to leftovers_
-  Leftovers leftovers_;
+  Clock::time_point weigh_again_;    // time of the next memory check
+  CheckpointCleaner::Jobs started_;  // jobs not yet passed to leftovers_
+  CheckpointCleaner leftovers_;
   Clock::time_point clean_again_;  // time of the next cleanup
   std::future<void> cleaning_;     // uses leftovers_
 };

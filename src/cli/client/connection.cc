@@ -126,8 +126,9 @@ class SocketConnection : public Connection {
 
   [[nodiscard]] bool usable() const override { return connected_; }
 
-  [[nodiscard]] Attempt attempt(const Call& call, Duration timeout, const OnPiece* piece) override {
-    Attempt attempt;
+  [[nodiscard]] SendAttempt attempt(const Call& call, Duration timeout,
+                                    const OnChunk* piece) override {
+    SendAttempt attempt;
     timeout_ = timeout;
     const auto deadline =
         std::chrono::steady_clock::now() + std::chrono::nanoseconds(timeout.nanos());
@@ -149,9 +150,9 @@ class SocketConnection : public Connection {
       connected_ = true;
       beast::get_lowest_layer(stream_).expires_at(deadline);
     }
-    attempt.reached = Reached::kConnected;
+    attempt.reached = SendProgress::kConnected;
     exchange(call, attempt, piece);
-    connected_ = attempt.reached == Reached::kAnswered && keep_alive_;
+    connected_ = attempt.reached == SendProgress::kAnswered && keep_alive_;
     return attempt;
   }
 
@@ -217,10 +218,10 @@ class SocketConnection : public Connection {
     return handshake();
   }
 
-  void exchange(const Call& call, Attempt& attempt, const OnPiece* piece) {
+  void exchange(const Call& call, SendAttempt& attempt, const OnChunk* piece) {
     const std::string request = make_request(call, node_, credentials_);
     // Once the first byte is sent, the node may have acted on the request.
-    attempt.reached = Reached::kSent;
+    attempt.reached = SendProgress::kSent;
     Error error = wait([&](Done done) { asio::async_write(stream_, asio::buffer(request), done); });
     Parser parser;
     parser.body_limit(limits::kRequestBytesMax * 4);
@@ -235,13 +236,13 @@ class SocketConnection : public Connection {
       if (refuses_certificate(error)) {
         // In TLS 1.3 a client may write before it learns that the server rejects its certificate.
         // The server has not read the request, so it counts as not sent.
-        attempt.reached = Reached::kConnected;
+        attempt.reached = SendProgress::kConnected;
         attempt.refusal = Code::kUnauthenticated;
         attempt.problem = "TLS: " + error.message();
         return;
       }
       if (failed == http::error::bad_version && is_redis_error()) {
-        attempt.reached = Reached::kConnected;
+        attempt.reached = SendProgress::kConnected;
         attempt.refusal = Code::kInvalidArgument;
         attempt.problem = "this port is for Redis clients, not for HTTP";
         return;
@@ -251,7 +252,7 @@ class SocketConnection : public Connection {
       return;
     }
     keep_alive_ = !error && parser.keep_alive();
-    attempt.reached = Reached::kAnswered;
+    attempt.reached = SendProgress::kAnswered;
     attempt.answer = take_answer(parser.release(), node_);
   }
 
@@ -282,7 +283,7 @@ class SocketConnection : public Connection {
     return error;
   }
 
-  Error read_pieces(Parser& parser, const OnPiece& piece) {
+  Error read_pieces(Parser& parser, const OnChunk& piece) {
     parser.body_limit(boost::none);
     while (!parser.is_done()) {
       beast::get_lowest_layer(stream_).expires_after(std::chrono::nanoseconds(timeout_.nanos()));
@@ -326,11 +327,11 @@ class Tls final : public SocketConnection<asio::ssl::stream<beast::tcp_stream>> 
   std::shared_ptr<asio::ssl::context> context_;
 };
 
-class Unusable final : public Connection {
+class FailedConnection final : public Connection {
  public:
-  explicit Unusable(std::string problem) : problem_(std::move(problem)) {}
-  [[nodiscard]] Attempt attempt(const Call&, Duration, const OnPiece*) override {
-    Attempt attempt;
+  explicit FailedConnection(std::string problem) : problem_(std::move(problem)) {}
+  [[nodiscard]] SendAttempt attempt(const Call&, Duration, const OnChunk*) override {
+    SendAttempt attempt;
     attempt.problem = problem_;
     return attempt;
   }
@@ -348,7 +349,7 @@ std::unique_ptr<Connection> make_connection(const Options& options, const std::s
   }
   const Result<std::shared_ptr<asio::ssl::context>> context = make_tls(options);
   if (!context.ok()) {
-    return std::make_unique<Unusable>(context.status().message());
+    return std::make_unique<FailedConnection>(context.status().message());
   }
   return std::make_unique<Tls>(node, credentials_of(options), *context);
 }

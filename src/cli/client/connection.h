@@ -12,10 +12,10 @@
 namespace quorate::client {
 
 // How far an attempt to send a request got. This decides whether the request may be repeated.
-enum class Reached : uint8_t { kNothing, kConnected, kSent, kAnswered };
+enum class SendProgress : uint8_t { kNothing, kConnected, kSent, kAnswered };
 
-struct Attempt {
-  Reached reached = Reached::kNothing;
+struct SendAttempt {
+  SendProgress reached = SendProgress::kNothing;
   std::string problem;  // empty if answered
   // An error code if every request to this address would fail, for example because of a wrong
   // certificate. Otherwise kOk.
@@ -32,8 +32,8 @@ class Connection {
   virtual ~Connection() = default;
   // Sends the request once and reads the response. If `piece` is given, it receives the body of a
   // successful response as it arrives, and the timeout applies to each read.
-  [[nodiscard]] virtual Attempt attempt(const Call& call, Duration timeout,
-                                        const OnPiece* piece = nullptr) = 0;
+  [[nodiscard]] virtual SendAttempt attempt(const Call& call, Duration timeout,
+                                            const OnChunk* piece = nullptr) = 0;
   // Sets a callback that runs periodically during a blocking call (Call::waits). If the callback
   // returns false, the attempt is aborted.
   void set_hope(std::function<bool()> hope) { hope_ = std::move(hope); }

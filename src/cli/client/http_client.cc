@@ -122,19 +122,19 @@ bool is_over(const Call& call) { return call.is_over && call.is_over(); }
 // kUnknownOutcome if an earlier attempt may have taken effect (`maybe_done`). A non-retryable error
 // stays unchanged: all attempts share one idempotency key, so the error applies to all of them.
 Status unknown_if(bool maybe_done, const Status& last) {
-  const bool decided = row_of(last.code()).retry == Retry::kNo;
+  const bool decided = row_of(last.code()).retry == RetrySafety::kNo;
   if (maybe_done && !decided) {
     return Status(Code::kUnknownOutcome, last.message());
   }
   return last;
 }
 
-Status failure_of(const Attempt& attempt, const std::string& node) {
+Status failure_of(const SendAttempt& attempt, const std::string& node) {
   if (attempt.refusal != Code::kOk) {
     return Status(attempt.refusal, node + ": " + attempt.problem);
   }
   return Status(Code::kUnavailable, node + ": " + attempt.problem,
-                attempt.reached == Reached::kNothing ? Reason::kCannotConnect : Reason::kNone);
+                attempt.reached == SendProgress::kNothing ? Reason::kCannotConnect : Reason::kNone);
 }
 
 }  // namespace
@@ -151,7 +151,7 @@ std::optional<std::string_view> Answer::header(std::string_view name) const {
 struct HttpClient::State {
   explicit State(Options given) : options(std::move(given)), prng(random_bits()) {}
 
-  Attempt attempt(const Call& call, Duration timeout) {
+  SendAttempt attempt(const Call& call, Duration timeout) {
     if (!connection || node != connected_to) {
       connection = make_connection(options, node);
       connected_to = node;
@@ -160,18 +160,18 @@ struct HttpClient::State {
     const auto hope = [this, &call] { return !is_over(call) && gives_hope(); };
     connection->set_hope(hope);
     const bool reused = connection->usable();
-    Attempt attempt = connection->attempt(call, timeout);
+    SendAttempt attempt = connection->attempt(call, timeout);
     // If a reused connection fails, the server has probably closed it while it was idle. An
     // idempotent request is then repeated at once on a new connection. Other requests are not
     // repeated, because they might be executed twice.
-    const bool lost = attempt.reached != Reached::kAnswered;
+    const bool lost = attempt.reached != SendProgress::kAnswered;
     if (lost) {
       connection.reset();
     }
     if (lost && reused && call.idempotent && !attempt.hopeless) {
       connection = make_connection(options, node);
       connection->set_hope(hope);
-      const Reached before = attempt.reached;
+      const SendProgress before = attempt.reached;
       attempt = connection->attempt(call, timeout);
       // The request on the old connection may have taken effect, even if this retry cannot connect.
       attempt.reached = std::max(attempt.reached, before);
@@ -181,20 +181,20 @@ struct HttpClient::State {
       connection.reset();
     }
     learn_identity(attempt);
-    if (attempt.reached == Reached::kAnswered && attempt.answer.status < 400) {
+    if (attempt.reached == SendProgress::kAnswered && attempt.answer.status < 400) {
       learn_nodes();
     }
     return attempt;
   }
 
-  Identity& identity() {
+  ClusterIdentity& identity() {
     if (options.others == nullptr) {
       return own_identity;
     }
     return options.others->identity;
   }
   void name_cluster(Call& call) { set_header(kIdentityHeader, identity().wanted(), call); }
-  void learn_identity(const Attempt& attempt) {
+  void learn_identity(const SendAttempt& attempt) {
     identity().learn(options, node, attempt.answer.header(kIdentityHeader).value_or(""));
   }
 
@@ -209,7 +209,7 @@ struct HttpClient::State {
       probe = make_connection(options, node);
       silences = 0;
     }
-    if (probe->attempt({.target = "/healthz"}, kProbeTimeout).reached == Reached::kAnswered) {
+    if (probe->attempt({.target = "/healthz"}, kProbeTimeout).reached == SendProgress::kAnswered) {
       silences = 0;
       learn_nodes();  // the call may wait for long, so keep the list of nodes current
     } else if (++silences == kSilencesMax) {
@@ -271,7 +271,7 @@ struct HttpClient::State {
 
   const Options options;
   Prng prng;
-  Identity own_identity;
+  ClusterIdentity own_identity;
   size_t position = 0;      // in options.nodes
   size_t silent_nodes = 0;  // consecutive nodes of options.nodes that did not respond
   std::string node;
@@ -320,9 +320,9 @@ Result<Answer> HttpClient::call(const Call& call) {
       set_timeout_header(timeout, sent);
     }
     state_->name_cluster(sent);
-    Attempt attempt = state_->attempt(sent, timeout);
-    bool repeat = call.idempotent || attempt.reached < Reached::kSent;
-    if (attempt.reached == Reached::kAnswered) {
+    SendAttempt attempt = state_->attempt(sent, timeout);
+    bool repeat = call.idempotent || attempt.reached < SendProgress::kSent;
+    if (attempt.reached == SendProgress::kAnswered) {
       attempt.answer.tries = tries;
       if (attempt.answer.status < 400) {
         return std::move(attempt.answer);
@@ -333,14 +333,14 @@ Result<Answer> HttpClient::call(const Call& call) {
       if (last.reason() == Reason::kForgotten || state_->is_wait_cut) {
         return last;
       }
-      const Retry retry = row_of(last.code()).retry;
+      const RetrySafety retry = row_of(last.code()).retry;
       if (call.waits && (last.code() == Code::kTimeout || last.code() == Code::kDeadlock)) {
         return last;
       }
-      maybe_done |= retry == Retry::kWithKey;
-      repeat = retry == Retry::kSafe || (retry == Retry::kWithKey && call.idempotent);
+      maybe_done |= retry == RetrySafety::kWithKey;
+      repeat = retry == RetrySafety::kSafe || (retry == RetrySafety::kWithKey && call.idempotent);
     } else {
-      maybe_done |= attempt.reached == Reached::kSent && !changes_nothing(call);
+      maybe_done |= attempt.reached == SendProgress::kSent && !changes_nothing(call);
       if (attempt.refusal != Code::kOk) {
         return unknown_if(maybe_done, failure_of(attempt, asked));
       }
@@ -356,20 +356,20 @@ Result<Answer> HttpClient::call(const Call& call) {
     if (state_->options.on_retry) {
       state_->options.on_retry(last, now() - begun);
     }
-    was_heard |= attempt.reached >= Reached::kSent;
-    state_->go_elsewhere(attempt.reached == Reached::kAnswered ? &attempt.answer : nullptr);
+    was_heard |= attempt.reached >= SendProgress::kSent;
+    state_->go_elsewhere(attempt.reached == SendProgress::kAnswered ? &attempt.answer : nullptr);
     if (!state_->pause(call, deadline, was_told && !maybe_done) || is_over(call)) {
       return unknown_if(maybe_done, last);
     }
   }
 }
 
-Status HttpClient::stream(const Call& call, Duration silence, const OnPiece& piece) {
+Status HttpClient::stream(const Call& call, Duration silence, const OnChunk& piece) {
   Status last(Code::kInvalidArgument, "no node is given");
   for (size_t tries = 0; tries < state_->options.nodes.size(); ++tries) {
     bool is_enough = false;
     bool has_begun = false;
-    const OnPiece pass = [&](std::string part) {
+    const OnChunk pass = [&](std::string part) {
       has_begun = true;
       is_enough = !piece(std::move(part));
       if (!is_enough) {
@@ -381,12 +381,12 @@ Status HttpClient::stream(const Call& call, Duration silence, const OnPiece& pie
     const std::unique_ptr<Connection> connection = make_connection(state_->options, asked);
     Call sent = call;
     state_->name_cluster(sent);
-    const Attempt attempt = connection->attempt(sent, silence, &pass);
+    const SendAttempt attempt = connection->attempt(sent, silence, &pass);
     state_->learn_identity(attempt);
     if (is_enough) {
       return Status::success();
     }
-    if (attempt.reached == Reached::kAnswered) {
+    if (attempt.reached == SendProgress::kAnswered) {
       if (attempt.answer.status < 400) {
         last = Status::success();
       } else {
@@ -395,7 +395,7 @@ Status HttpClient::stream(const Call& call, Duration silence, const OnPiece& pie
     } else {
       last = failure_of(attempt, asked);
     }
-    if (last.ok() || row_of(last.code()).retry == Retry::kNo) {
+    if (last.ok() || row_of(last.code()).retry == RetrySafety::kNo) {
       return last;
     }
     state_->go_elsewhere(nullptr);

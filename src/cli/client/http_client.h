@@ -31,7 +31,7 @@
 
 namespace quorate::client {
 
-class OtherNodes;
+class NodeDiscovery;
 
 // Returns true if the error means that a node has cancelled a pending lock request. That includes
 // the error "owner ended": if a lock owner was created just for this request, cancelling the
@@ -53,7 +53,7 @@ struct Options {
   std::string password = {};
   // If set, `others` discovers the nodes that are not listed in `nodes`. The client uses discovered
   // nodes while no listed node responds, but never sends them a password or token without TLS.
-  std::shared_ptr<OtherNodes> others = {};
+  std::shared_ptr<NodeDiscovery> others = {};
   // Called before each pause between attempts, with the error of the last attempt and the time
   // since the call began.
   std::function<void(const Status& last, Duration since)> on_retry = {};
@@ -90,7 +90,7 @@ struct Answer {
 };
 
 // Receives a part of a body that is still arriving. Returning false ends the stream.
-using OnPiece = std::function<bool(std::string piece)>;
+using OnChunk = std::function<bool(std::string piece)>;
 
 class HttpClient {
  public:
@@ -109,7 +109,7 @@ class HttpClient {
   // Reads a streaming response from the first node that responds. Succeeds if the server or the
   // caller ends the stream. It is not retried, because only the caller knows where to resume. The
   // connection counts as lost if nothing arrives for `silence`.
-  [[nodiscard]] Status stream(const Call& call, Duration silence, const OnPiece& piece);
+  [[nodiscard]] Status stream(const Call& call, Duration silence, const OnChunk& piece);
 
  private:
   struct State;

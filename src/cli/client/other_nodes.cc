@@ -22,7 +22,7 @@ struct ClusterNodes {
 };
 
 ClusterNodes ask_for_nodes(const Options& options, const std::string& node) {
-  const Attempt attempt =
+  const SendAttempt attempt =
       make_connection(options, node)
           ->attempt({.target = "/cluster/status"}, std::min(kStatusTimeout, options.try_timeout));
   boost::system::error_code error;
@@ -45,12 +45,13 @@ ClusterNodes ask_for_nodes(const Options& options, const std::string& node) {
 
 }  // namespace
 
-std::string Identity::wanted() {
+std::string ClusterIdentity::wanted() {
   const std::lock_guard lock(mutex_);
   return cluster_.empty() ? "any" : cluster_;
 }
 
-void Identity::learn(const Options& options, const std::string& node, std::string_view cluster) {
+void ClusterIdentity::learn(const Options& options, const std::string& node,
+                            std::string_view cluster) {
   if (cluster.empty() ||
       std::find(options.nodes.begin(), options.nodes.end(), node) == options.nodes.end()) {
     return;
@@ -64,7 +65,7 @@ void Identity::learn(const Options& options, const std::string& node, std::strin
   }
 }
 
-void OtherNodes::learn(const Options& options, const std::string& node) {
+void NodeDiscovery::learn(const Options& options, const std::string& node) {
   {
     const std::lock_guard lock(mutex_);
     if (Clock::now() < learn_at_) {
@@ -83,7 +84,7 @@ void OtherNodes::learn(const Options& options, const std::string& node) {
   }
 }
 
-std::string OtherNodes::next(const Options& options) {
+std::string NodeDiscovery::next(const Options& options) {
   std::string address;
   std::string cluster;
   {

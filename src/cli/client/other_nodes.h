@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// OtherNodes: discovers the nodes of a cluster that a program was not configured with, so that a
+// NodeDiscovery: discovers the nodes of a cluster that a program was not configured with, so that a
 // long-running program keeps working after the configured nodes are gone.
 //
 // Clients created from copies of one Options share this object. It is thread-safe.
@@ -16,11 +16,11 @@
 
 namespace quorate::client {
 
-// Identity: pins the cluster that a program talks to. The first response identifies it, and nodes
+// Pins the cluster that a program talks to. The first response identifies it, and nodes
 // of any other cluster reject the requests from then on. If most of the configured addresses lead
 // to the same other cluster, the program assumes that its cluster was replaced, as after a restore,
 // and pins the new identity.
-class Identity {
+class ClusterIdentity {
  public:
   // Returns the value of the header Quorate-Cluster, which makes nodes of other clusters reject a
   // request: the id of the expected cluster, or "any" if that is not known yet.
@@ -34,9 +34,9 @@ class Identity {
   std::map<std::string, std::string> said_;  // the last identity seen at each configured address
 };
 
-class OtherNodes {
+class NodeDiscovery {
  public:
-  Identity identity;
+  ClusterIdentity identity;
 
   // Asks `node`, which has just responded, for the addresses of all nodes, as a fallback in case
   // the configured nodes fail. This happens at most once a minute. No request is sent in the first

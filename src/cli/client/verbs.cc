@@ -17,28 +17,28 @@ namespace {
 
 constexpr std::string_view kCoded = "_base64";
 
-// A request is converted to a tree of values before it is formatted. A `Given` is one element of
-// that tree: the whole request, a field, or a list item.
-struct Given {
+// A request is converted to a tree of values before it is formatted. A `RequestValue` is one
+// element of that tree: the whole request, a field, or a list item.
+struct RequestValue {
   enum class Kind : uint8_t { kText, kNumber, kMillis, kFlag, kList, kStruct, kPairs };
   Kind kind = Kind::kStruct;
   std::string_view name = {};
   const verb::Rule* rule = &verb::kAnyValue;
   std::string text = {};
   uint64_t number = 0;  // also holds a duration in milliseconds, or a flag
-  std::vector<Given> parts = {};
+  std::vector<RequestValue> parts = {};
   bool is_required = false;
   bool is_optional = false;
 };
-using Kind = Given::Kind;
+using Kind = RequestValue::Kind;
 
-// Converts a request struct to a tree of `Given` values. `is_example` is for building the tree of
-// default values, which drop_defaults() needs to omit unchanged fields. In that tree, each list
-// gets one item, which holds the defaults for all of its items.
-class GivenSink final : public verb::FieldSink {
+// Converts a request struct to a tree of `RequestValue` values. `is_example` is for building the
+// tree of default values, which drop_defaults() needs to omit unchanged fields. In that tree, each
+// list gets one item, which holds the defaults for all of its items.
+class RequestValueSink final : public verb::FieldSink {
  public:
-  static Given collect(const verb::Printable& fields, bool is_example) {
-    GivenSink sink(is_example);
+  static RequestValue collect(const verb::Printable& fields, bool is_example) {
+    RequestValueSink sink(is_example);
     fields.print(sink);
     return std::move(sink.root_);
   }
@@ -74,21 +74,21 @@ class GivenSink final : public verb::FieldSink {
   [[nodiscard]] bool is_example() const override { return is_example_; }
 
  private:
-  explicit GivenSink(bool is_example) : is_example_(is_example) {}
-  Given& add(const Field& field, Kind kind) {
-    return open_.back()->parts.emplace_back(Given{kind, field.name, &field.rule});
+  explicit RequestValueSink(bool is_example) : is_example_(is_example) {}
+  RequestValue& add(const Field& field, Kind kind) {
+    return open_.back()->parts.emplace_back(RequestValue{kind, field.name, &field.rule});
   }
 
   const bool is_example_;
-  Given root_;
-  std::vector<Given*> open_ = {&root_};
+  RequestValue root_;
+  std::vector<RequestValue*> open_ = {&root_};
 };
 
 // Removes the fields that have their default values, and marks which of the others are required.
-void drop_defaults(Given& given, const Given& defaults) {
-  std::vector<Given> kept;
-  for (Given& field : given.parts) {
-    const auto usual = std::ranges::find(defaults.parts, field.name, &Given::name);
+void drop_defaults(RequestValue& given, const RequestValue& defaults) {
+  std::vector<RequestValue> kept;
+  for (RequestValue& field : given.parts) {
+    const auto usual = std::ranges::find(defaults.parts, field.name, &RequestValue::name);
     field.is_optional = usual == defaults.parts.end();
     // A preset is the value that the node uses if a request omits the field. It may differ from the
     // struct's default value, so a field with a preset is always sent.
@@ -100,7 +100,7 @@ void drop_defaults(Given& given, const Given& defaults) {
         continue;
       }
     }
-    for (Given& item : field.parts) {
+    for (RequestValue& item : field.parts) {
       if (item.kind == Kind::kStruct && !field.is_optional) {
         drop_defaults(item, usual->parts.front());
       }
@@ -110,16 +110,17 @@ void drop_defaults(Given& given, const Given& defaults) {
   given.parts = std::move(kept);
 }
 
-Given given_of(const Fields& fields, const Texts& more = {}) {
+RequestValue given_of(const RequestFields& fields, const ExtraFields& more = {}) {
   static constexpr verb::Rule kInQuery = {.resource = verb::Resource::kScope};
-  const Given defaults = GivenSink::collect(fields.defaults, true);
-  Given given = GivenSink::collect(fields.given, false);
+  const RequestValue defaults = RequestValueSink::collect(fields.defaults, true);
+  RequestValue given = RequestValueSink::collect(fields.given, false);
   drop_defaults(given, defaults);
   for (const auto& [name, text] : more) {
-    std::erase_if(given.parts, [&name = name](const Given& field) { return field.name == name; });
+    std::erase_if(given.parts,
+                  [&name = name](const RequestValue& field) { return field.name == name; });
     // `fence` and `fence_domain` are not declared as fields of the request, so they have no Rule
     // that says where to send them. kInQuery puts them into the query string.
-    const auto known = std::ranges::find(defaults.parts, name, &Given::name);
+    const auto known = std::ranges::find(defaults.parts, name, &RequestValue::name);
     const verb::Rule* const other = name.starts_with("fence") ? &kInQuery : &verb::kAnyValue;
     given.parts.push_back(
         {Kind::kText, name, known == defaults.parts.end() ? other : known->rule, text});
@@ -128,7 +129,7 @@ Given given_of(const Fields& fields, const Texts& more = {}) {
 }
 
 // Returns the value of a field as text, in the form used in a query string.
-std::string query_text(const Given& field) {
+std::string query_text(const RequestValue& field) {
   switch (field.kind) {
     case Kind::kNumber: return std::to_string(field.number);
     case Kind::kMillis: return std::to_string(field.number) + "ms";
@@ -137,17 +138,17 @@ std::string query_text(const Given& field) {
   }
 }
 
-json::value tree_of(const Given& given) {
+json::value tree_of(const RequestValue& given) {
   if (given.kind == Kind::kList) {
     json::array items;
-    for (const Given& item : given.parts) {
+    for (const RequestValue& item : given.parts) {
       items.push_back(tree_of(item));
     }
     return items;
   }
   if (given.kind == Kind::kStruct || given.kind == Kind::kPairs) {
     json::object object;
-    for (const Given& field : given.parts) {
+    for (const RequestValue& field : given.parts) {
       if (field.kind == Kind::kText) {
         put_bytes(object, std::string(field.name), field.text);
       } else {
@@ -171,10 +172,10 @@ size_t place_in(std::string_view pattern, std::string_view name) {
   return std::min(pattern.find(braced + "}"), pattern.find(braced + "...}"));
 }
 
-void add_words(const Given& given, std::vector<std::string>& words);
+void add_words(const RequestValue& given, std::vector<std::string>& words);
 
 // Appends the value of a field, or one item of a list.
-void add_value(const Given& value, std::vector<std::string>& words) {
+void add_value(const RequestValue& value, std::vector<std::string>& words) {
   if (value.kind == Kind::kStruct) {
     const size_t count = words.size();
     words.emplace_back();
@@ -185,10 +186,10 @@ void add_value(const Given& value, std::vector<std::string>& words) {
   }
 }
 
-void add_option(const Given& field, std::vector<std::string>& words) {
+void add_option(const RequestValue& field, std::vector<std::string>& words) {
   const std::string word = upper_case(field.rule->word.empty() ? field.name : field.rule->word);
   if (field.kind == Kind::kList || field.kind == Kind::kPairs) {
-    for (const Given& item : field.parts) {
+    for (const RequestValue& item : field.parts) {
       words.push_back(word);
       if (field.kind == Kind::kPairs) {
         words.emplace_back(item.name);
@@ -209,16 +210,17 @@ void add_option(const Given& field, std::vector<std::string>& words) {
   }
 }
 
-void add_words(const Given& given, std::vector<std::string>& words) {
-  for (const Given& field : given.parts) {
+void add_words(const RequestValue& given, std::vector<std::string>& words) {
+  for (const RequestValue& field : given.parts) {
     if (field.is_required) {
-      for (const Given& value :
-           field.kind == Kind::kList ? std::span(field.parts) : std::span<const Given>(&field, 1)) {
+      for (const RequestValue& value : field.kind == Kind::kList
+                                           ? std::span(field.parts)
+                                           : std::span<const RequestValue>(&field, 1)) {
         add_value(value, words);
       }
     }
   }
-  for (const Given& field : given.parts) {
+  for (const RequestValue& field : given.parts) {
     if (!field.is_required) {
       add_option(field, words);
     }
@@ -227,17 +229,18 @@ void add_words(const Given& given, std::vector<std::string>& words) {
 
 }  // namespace
 
-Texts waiting_for(Duration wait) { return {{"wait", std::to_string(wait.millis()) + "ms"}}; }
+ExtraFields waiting_for(Duration wait) { return {{"wait", std::to_string(wait.millis()) + "ms"}}; }
 
-Call call_of(const verb::Verb& verb, const Fields& fields, Call how, const Texts& more) {
-  Given given = given_of(fields, more);
+Call call_of(const verb::Verb& verb, const RequestFields& fields, Call how,
+             const ExtraFields& more) {
+  RequestValue given = given_of(fields, more);
   const size_t space = verb.http.find(' ');
   how.method = verb.http.substr(0, space);
   how.target = verb.http.substr(space + 1);
   const bool has_body = how.method == "POST" || how.method == "PUT";
   std::string query;
-  Given body;
-  for (Given& field : given.parts) {
+  RequestValue body;
+  for (RequestValue& field : given.parts) {
     if (const size_t at = place_in(how.target, field.name); at != std::string::npos) {
       how.target.replace(at, how.target.find('}', at) + 1 - at, percent_encode(query_text(field)));
     } else if (!has_body || field.rule->resource == verb::Resource::kScope) {
@@ -256,12 +259,14 @@ Call with_key(std::string key) {
   return {.headers = {{"Idempotency-Key", std::move(key)}}, .idempotent = true};
 }
 
-std::string json_of(const Fields& fields) { return json::serialize(tree_of(given_of(fields))); }
+std::string json_of(const RequestFields& fields) {
+  return json::serialize(tree_of(given_of(fields)));
+}
 
 std::vector<std::string> words_of(std::string_view service, const verb::Verb& verb,
-                                  const Fields& fields) {
-  Given given = given_of(fields);
-  std::ranges::stable_partition(given.parts, [&verb](const Given& field) {
+                                  const RequestFields& fields) {
+  RequestValue given = given_of(fields);
+  std::ranges::stable_partition(given.parts, [&verb](const RequestValue& field) {
     return place_in(verb.http, field.name) != std::string::npos;
   });
   std::vector<std::string> words = {upper_case(service) + "." +
@@ -272,13 +277,13 @@ std::vector<std::string> words_of(std::string_view service, const verb::Verb& ve
 
 // ---- responses ----------------------------------------------------------------------------------
 
-Result<std::shared_ptr<Body>> body_of(Result<Answer> answer) {
+Result<std::shared_ptr<ResponseBody>> body_of(Result<Answer> answer) {
   RETURN_IF_ERROR(answer);
   return parse_body(std::move(answer->body), answer->node);
 }
 
-Result<std::shared_ptr<Body>> parse_body(std::string text, const std::string& origin) {
-  const auto body = std::make_shared<Body>();
+Result<std::shared_ptr<ResponseBody>> parse_body(std::string text, const std::string& origin) {
+  const auto body = std::make_shared<ResponseBody>();
   body->text = std::move(text);
   boost::system::error_code error;
   body->tree = json::parse(body->text, error);
@@ -294,7 +299,7 @@ namespace {
 // left unchanged if it is missing from the JSON, or has the wrong type there.
 class AnswerInput final : public verb::MutableVisitor {
  public:
-  AnswerInput(const json::value& part, Body& body) : part_(part), body_(body) {}
+  AnswerInput(const json::value& part, ResponseBody& body) : part_(part), body_(body) {}
 
   void visit(std::string_view name, verb::MutableValue value, const verb::Rule& rule) override;
 
@@ -314,7 +319,7 @@ class AnswerInput final : public verb::MutableVisitor {
                                              std::span<const std::string_view> words) const;
 
   const json::value& part_;
-  Body& body_;
+  ResponseBody& body_;
 };
 
 template <class T>
@@ -480,7 +485,7 @@ std::optional<size_t> AnswerInput::choice(std::string_view name,
 
 }  // namespace
 
-void read_response(verb::MutableValue answer, Body& body) {
+void read_response(verb::MutableValue answer, ResponseBody& body) {
   AnswerInput(body.tree, body).visit("", answer, verb::kAnyValue);
 }
 

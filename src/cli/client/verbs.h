@@ -2,12 +2,12 @@
 // The typed client: sends a verb (a command or query that a service declares, see verb/rules.h),
 // and decodes the response into the verb's Answer struct.
 //
-//   const auto taken = client::ask(http, task::Take{.worker = name, .held = held});
+//   const auto taken = client::ask(http, task::LeaseTasks{.worker = name, .held = held});
 //   for (const task::Lease& lease : taken->tasks) ...
 //
 //   verb --> Printable --> call_of(): method, path, query string and JSON
 //                     `--> words_of(): a Redis command (clients/cpp/verbs.h sends it)
-//   answer <-- read_response() <-- Body: JSON, or a Redis reply in the same tree
+//   answer <-- read_response() <-- ResponseBody: JSON, or a Redis reply in the same tree
 //
 //   1. A field that has its default value is not sent, so an older node understands every request
 //      that uses no newer field.
@@ -36,11 +36,11 @@ namespace quorate::client {
 
 // ---- requests -----------------------------------------------------------------------------------
 
-// Fields is a type-erased view of a request struct, together with the default values of its type.
-// It is valid as long as that struct is.
-struct Fields {
+// RequestFields is a type-erased view of a request struct, together with the default values of its
+// type. It is valid as long as that struct is.
+struct RequestFields {
   template <verb::FieldsValue T>
-  explicit Fields(const T& value) : given(value), defaults(default_of<T>()) {}
+  explicit RequestFields(const T& value) : given(value), defaults(default_of<T>()) {}
 
   verb::Printable given;
   verb::Printable defaults;
@@ -56,39 +56,39 @@ struct Fields {
 // Extra request fields as (name, text) pairs, such as `wait` and the values of command-line flags.
 // The client sends the texts unparsed. A pair overrides the request struct's field of the same
 // name. If the request has a JSON body, only string and duration fields can be set this way.
-using Texts = std::vector<std::pair<std::string, std::string>>;
-[[nodiscard]] Texts waiting_for(Duration wait);
+using ExtraFields = std::vector<std::pair<std::string, std::string>>;
+[[nodiscard]] ExtraFields waiting_for(Duration wait);
 
 // Builds the HTTP request for a verb: returns `how` with the method, target and body filled in. The
 // verb must declare its route (Verb::http).
-[[nodiscard]] Call call_of(const verb::Verb& verb, const Fields& fields, Call how,
-                           const Texts& more = {});
+[[nodiscard]] Call call_of(const verb::Verb& verb, const RequestFields& fields, Call how,
+                           const ExtraFields& more = {});
 // Returns call options with an idempotency key, for the `how` argument of ask() and call_of(). The
 // write then takes effect once, even if it is sent several times.
 [[nodiscard]] Call with_key(std::string key = new_idempotency_key());
 // Returns the fields as a JSON request body.
-[[nodiscard]] std::string json_of(const Fields& fields);
+[[nodiscard]] std::string json_of(const RequestFields& fields);
 // Returns the words of the Redis command for a verb, in the form that resp/protocol/words_source.h
 // describes.
 [[nodiscard]] std::vector<std::string> words_of(std::string_view service, const verb::Verb& verb,
-                                                const Fields& fields);
+                                                const RequestFields& fields);
 
 // ---- responses ----------------------------------------------------------------------------------
 
-// Body holds a parsed response. An answer struct decoded from a Body has string views into it, so
-// the Body must outlive the struct.
-struct Body {
+// ResponseBody holds a parsed response. An answer struct decoded from a ResponseBody has string
+// views into it, so the ResponseBody must outlive the struct.
+struct ResponseBody {
   boost::json::value tree = {};
   std::string text = {};                 // as it arrived over HTTP
   std::deque<std::string> decoded = {};  // owns the strings that were decoded from base64
   Stamp now = {};                        // the node's clock, if the response reveals it
 };
 
-// Received<T> is a decoded response of type T. It keeps alive the Body that T's string views point
-// into. Copies share that Body.
+// DecodedResponse<T> is a decoded response of type T. It keeps alive the ResponseBody that T's
+// string views point into. Copies share that ResponseBody.
 template <class T>
-struct Received : T {
-  std::shared_ptr<const Body> body = {};
+struct DecodedResponse : T {
+  std::shared_ptr<const ResponseBody> body = {};
 
   // Returns true if the response has the field. The struct alone cannot tell a missing field from
   // one with its default value.
@@ -120,7 +120,7 @@ struct FormOf<T> : std::type_identity<typename T::Shown> {
 template <class V>
 using AnswerOf = typename FormOf<typename V::Answer>::type;
 template <class V>
-using Answered = Result<Received<AnswerOf<V>>>;
+using ResponseOrError = Result<DecodedResponse<AnswerOf<V>>>;
 
 // Returns the name of an enum value as it appears in responses.
 template <class Enum>
@@ -129,18 +129,20 @@ template <class Enum>
 }
 
 // Fills a struct from the response. Its strings refer to `body`.
-void read_response(verb::MutableValue answer, Body& body);
+void read_response(verb::MutableValue answer, ResponseBody& body);
 
 // Parses the response of a call. Returns the call's error, or kInternal if the body is not a JSON
 // object.
-[[nodiscard]] Result<std::shared_ptr<Body>> body_of(Result<Answer> answer);
+[[nodiscard]] Result<std::shared_ptr<ResponseBody>> body_of(Result<Answer> answer);
 // Parses a text as a JSON object. `origin` names its source in the error message.
-[[nodiscard]] Result<std::shared_ptr<Body>> parse_body(std::string text, const std::string& origin);
+[[nodiscard]] Result<std::shared_ptr<ResponseBody>> parse_body(std::string text,
+                                                               const std::string& origin);
 
 template <class T>
-[[nodiscard]] Result<Received<T>> received(const Result<std::shared_ptr<Body>>& body) {
+[[nodiscard]] Result<DecodedResponse<T>> received(
+    const Result<std::shared_ptr<ResponseBody>>& body) {
   RETURN_IF_ERROR(body);
-  Received<T> answer;
+  DecodedResponse<T> answer;
   read_response(verb::mutable_value_of<T>(answer), **body);
   answer.body = *body;
   return answer;
@@ -149,11 +151,12 @@ template <class T>
 // ---- sending a request and reading its response -------------------------------------------------
 
 // Sends a verb and reads its answer. `http` is an HttpClient, or any object with the same call().
-template <verb::Declared V, class Http>
-[[nodiscard]] Answered<V> ask(Http& http, const V& verb, Call how = {}, const Texts& more = {}) {
+template <verb::DeclaredVerb V, class Http>
+[[nodiscard]] ResponseOrError<V> ask(Http& http, const V& verb, Call how = {},
+                                     const ExtraFields& more = {}) {
   static_assert(!V::kVerb.http.empty(), "the verb must declare an HTTP route in Verb::http");
   return received<AnswerOf<V>>(
-      body_of(http.call(call_of(V::kVerb, Fields(verb), std::move(how), more))));
+      body_of(http.call(call_of(V::kVerb, RequestFields(verb), std::move(how), more))));
 }
 
 }  // namespace quorate::client

@@ -81,9 +81,9 @@ struct Store {
   }
 };
 
-std::string line_of(const Store& store, const Texts& more = {},
+std::string line_of(const Store& store, const ExtraFields& more = {},
                     const verb::Verb& verb = Store::kVerb) {
-  const Call call = call_of(verb, Fields(store), {}, more);
+  const Call call = call_of(verb, RequestFields(store), {}, more);
   return call.method + " " + call.target + " " + call.body;
 }
 
@@ -119,7 +119,7 @@ TEST(typed_requests, text_overrides_replace_the_fields_of_the_request) {
 
 TEST(typed_requests, resp_arguments_put_required_fields_first_and_prefix_items_with_a_count) {
   std::string line;
-  for (const std::string& word : words_of("box", Store::kVerb, Fields(full_store()))) {
+  for (const std::string& word : words_of("box", Store::kVerb, RequestFields(full_store()))) {
     line += word + "|";
   }
   EXPECT_EQ(line,
@@ -127,7 +127,7 @@ TEST(typed_requests, resp_arguments_put_required_fields_first_and_prefix_items_w
             "PIECE|5|\xff|SIZES|4|SIZES|5|PIECE|3|p|WEIGHT|0|TAGS|t|v|");
 }
 
-Result<Received<Stored>> stored(const std::string& text) {
+Result<DecodedResponse<Stored>> stored(const std::string& text) {
   return received<Stored>(parse_body(text, "a node"));
 }
 
@@ -157,7 +157,7 @@ TEST(typed_answers, an_unknown_or_mistyped_field_is_ignored) {
 }
 
 TEST(typed_answers, nested_structs_are_read_from_a_flat_redis_map) {
-  const auto body = std::make_shared<Body>();
+  const auto body = std::make_shared<ResponseBody>();
   body->tree = boost::json::array{"count", 2, "name", "p", "tags", boost::json::array{"a", "b"}};
   const auto said = received<Stored>(body);
   EXPECT_EQ(said->count, 2U);

@@ -120,11 +120,11 @@ Command with_verb(const VerbInfo& verb, Command command) {
 }
 
 template <class V>
-Exit run_plain(Session& session) {
+ExitCode run_plain(Session& session) {
   return run_declared(session, kv::kInfoOf<V>);
 }
 
-struct VerbRow {
+struct CommandDefinition {
   std::string_view name;
   std::string_view usage;  // "KEY [N]": one or two words; "KEY...": one or more
   std::string_view help;
@@ -133,7 +133,7 @@ struct VerbRow {
 };
 
 template <class V>
-Command command_of(const VerbRow& row, Exit (*run)(Session&) = run_plain<V>) {
+Command command_of(const CommandDefinition& row, ExitCode (*run)(Session&) = run_plain<V>) {
   const auto words = static_cast<size_t>(std::ranges::count(row.usage, ' ') + !row.usage.empty());
   const auto optional = static_cast<size_t>(std::ranges::count(row.usage, '['));
   const bool is_open = row.usage.find("...") != std::string_view::npos;
@@ -354,7 +354,7 @@ Result<client::Answer> send_verb(Session& session, const VerbInfo& verb, const j
   if (const size_t at = path.find(kKeyInPath); at != std::string::npos) {
     path.replace(at, kKeyInPath.size(), percent_encode(get_bytes(fields, "key")));
   }
-  Target target = target_of(session, path);
+  UrlBuilder target = target_of(session, path);
   client::Call call{.method = std::string(method), .body = std::move(value)};
   if (kv::has_json_body(verb.verb)) {
     call.body = serialize_fields(fields);
@@ -377,7 +377,7 @@ Result<client::Answer> send_verb(Session& session, const VerbInfo& verb, const j
   return session.call(std::move(call));
 }
 
-Exit run_declared(Session& session, const VerbInfo& verb) {
+ExitCode run_declared(Session& session, const VerbInfo& verb) {
   const Result<json::object> fields = fields_given(session, verb);
   if (!fields.ok()) {
     return session.usage_error(fields.status().message());
@@ -398,7 +398,7 @@ Exit run_declared(Session& session, const VerbInfo& verb) {
 
 std::span<const Command> kv_commands() { return kKvCommands; }
 
-Exit kv_main(const std::vector<std::string>& words, Io& io) {
+ExitCode kv_main(const std::vector<std::string>& words, Io& io) {
   return run_command("kv", "Keys and values, replicated and durable.", kKvCommands, words, io);
 }
 

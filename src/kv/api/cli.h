@@ -16,9 +16,9 @@ struct VerbInfo;
 namespace quorate::cli {
 
 [[nodiscard]] std::span<const Command> kv_commands();
-[[nodiscard]] Exit kv_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode kv_main(const std::vector<std::string>& words, Io& io);
 [[nodiscard]] std::span<const Command> keyspace_commands();
-[[nodiscard]] Exit keyspace_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode keyspace_main(const std::vector<std::string>& words, Io& io);
 
 // ---- declared verbs; cli.cc ---------------------------------------------------------------------
 
@@ -34,34 +34,34 @@ namespace quorate::cli {
 // Runs a CLI command that needs no code of its own. Builds the request for `verb` from the command
 // line, sends it, and prints the response. The output format is the template Verb::said, such as
 // "ok, version {version}".
-[[nodiscard]] Exit run_declared(Session& session, const verb::VerbInfo& verb);
+[[nodiscard]] ExitCode run_declared(Session& session, const verb::VerbInfo& verb);
 
 // ---- commands that need more than run_declared() ------------------------------------------------
 
 // Commands on one key (cli_keys.cc).
-[[nodiscard]] Exit kv_put(Session& session);
-[[nodiscard]] Exit kv_cas(Session& session);
-[[nodiscard]] Exit kv_get(Session& session);
-[[nodiscard]] Exit kv_ttl(Session& session);
-[[nodiscard]] Exit kv_del(Session& session);
-[[nodiscard]] Exit kv_touch(Session& session);
-[[nodiscard]] Exit kv_persist(Session& session);
-[[nodiscard]] Exit kv_incr(Session& session);
-[[nodiscard]] Exit kv_decr(Session& session);
-[[nodiscard]] Exit kv_rate_limit(Session& session);
+[[nodiscard]] ExitCode kv_put(Session& session);
+[[nodiscard]] ExitCode kv_cas(Session& session);
+[[nodiscard]] ExitCode kv_get(Session& session);
+[[nodiscard]] ExitCode kv_ttl(Session& session);
+[[nodiscard]] ExitCode kv_del(Session& session);
+[[nodiscard]] ExitCode kv_touch(Session& session);
+[[nodiscard]] ExitCode kv_persist(Session& session);
+[[nodiscard]] ExitCode kv_incr(Session& session);
+[[nodiscard]] ExitCode kv_decr(Session& session);
+[[nodiscard]] ExitCode kv_rate_limit(Session& session);
 
 // Commands on many keys (cli_keys.cc).
-[[nodiscard]] Exit kv_put_many(Session& session);
-[[nodiscard]] Exit kv_get_many(Session& session);
-[[nodiscard]] Exit kv_exists(Session& session);
-[[nodiscard]] Exit kv_scan(Session& session);
-[[nodiscard]] Exit kv_find(Session& session);
-[[nodiscard]] Exit kv_delete_range(Session& session);
-[[nodiscard]] Exit kv_indexes(Session& session);
+[[nodiscard]] ExitCode kv_put_many(Session& session);
+[[nodiscard]] ExitCode kv_get_many(Session& session);
+[[nodiscard]] ExitCode kv_exists(Session& session);
+[[nodiscard]] ExitCode kv_scan(Session& session);
+[[nodiscard]] ExitCode kv_find(Session& session);
+[[nodiscard]] ExitCode kv_delete_range(Session& session);
+[[nodiscard]] ExitCode kv_indexes(Session& session);
 
 // Export and import of whole keyspaces (cli_transfer.cc).
-[[nodiscard]] Exit kv_export(Session& session);
-[[nodiscard]] Exit kv_import(Session& session);
+[[nodiscard]] ExitCode kv_export(Session& session);
+[[nodiscard]] ExitCode kv_import(Session& session);
 // Scans the keys that begin with the --prefix flag, and calls `take` for each page. An empty
 // `keyspace` is the default keyspace.
 [[nodiscard]] Status each_page_of(Session& session, const std::string& keyspace, bool keys_only,
@@ -70,11 +70,11 @@ namespace quorate::cli {
 // Export as Redis commands, and import from a Redis server (cli_redis.cc).
 using ExportOutput = std::function<Status(std::string_view bytes)>;
 [[nodiscard]] Status export_resp(Session& session, const ExportOutput& output, uint64_t& exported);
-[[nodiscard]] Exit kv_import_redis(Session& session);
+[[nodiscard]] ExitCode kv_import_redis(Session& session);
 
 // Transactions and watches (cli_keys.cc).
-[[nodiscard]] Exit kv_txn(Session& session);
-[[nodiscard]] Exit kv_watch(Session& session);
+[[nodiscard]] ExitCode kv_txn(Session& session);
+[[nodiscard]] ExitCode kv_watch(Session& session);
 
 // Visits every keyspace of the cluster, in the order of their names.
 [[nodiscard]] Status each_keyspace(Session& session,

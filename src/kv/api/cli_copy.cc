@@ -13,7 +13,7 @@
 namespace quorate::cli {
 namespace {
 
-using kv::Paging;
+using kv::ElementCursor;
 using redis::Type;
 
 constexpr uint64_t kElementsAtOnce = 500;
@@ -47,7 +47,7 @@ Result<std::vector<ReplyTree>> read_field_expiries(Peer& source,
 
 // Builds an HPEXPIRETIME command for the hash fields in an HSCAN reply. Returns an empty command if
 // the reply has no such fields.
-Strings field_expiry_command(Paging paging, const ReplyTree& page) {
+Strings field_expiry_command(ElementCursor paging, const ReplyTree& page) {
   if (paging.type != Type::kHash || page.is_error()) {
     return {};
   }
@@ -63,7 +63,7 @@ Strings field_expiry_command(Paging paging, const ReplyTree& page) {
 // recreate it. After an error reply, it records the key as a failure and stops.
 class CollectionReader {
  public:
-  CollectionReader(Peer& source, Paging paging, KeySink& sink)
+  CollectionReader(Peer& source, ElementCursor paging, KeySink& sink)
       : source_(source), paging_(std::move(paging)), key_(paging_.key), sink_(sink) {}
 
   // `reply` is the reply to the command for the first page, which the caller has already sent.
@@ -271,7 +271,7 @@ class CollectionReader {
   }
 
   Peer& source_;
-  Paging paging_;
+  ElementCursor paging_;
   const std::string& key_;
   KeySink& sink_;
   // The remaining members are only used for a stream. stream_ is the reply of XINFO STREAM FULL.
@@ -282,7 +282,7 @@ class CollectionReader {
 // Collections are read in pages, and `pages` has the first page of each key. Reads the expiry times
 // of the hash fields in these pages, with one pipeline of HPEXPIRETIME commands.
 Result<std::vector<ReplyTree>> read_first_expiries(
-    Peer& source, const std::vector<std::pair<Paging, int64_t>>& found,
+    Peer& source, const std::vector<std::pair<ElementCursor, int64_t>>& found,
     const std::vector<ReplyTree>& pages) {
   std::vector<Strings> commands;
   std::vector<size_t> places;
@@ -308,7 +308,7 @@ Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& 
   }
   const Result<std::vector<ReplyTree>> facts = source.run(std::exchange(commands, {}));
   RETURN_IF_ERROR(facts);
-  std::vector<std::pair<Paging, int64_t>> found;  // with the time of expiry, or 0
+  std::vector<std::pair<ElementCursor, int64_t>> found;  // with the time of expiry, or 0
   for (size_t at = 0; at < keys.size(); ++at) {
     const std::span<const ReplyTree> of = std::span(*facts).subspan(3 * at, 3);
     const std::optional<Type> type = kv::type_named(of[0].text);
@@ -321,7 +321,7 @@ Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& 
       if (of[2].number >= 0) {
         guess = static_cast<int64_t>(now_millis()) + of[2].number;
       }
-      found.emplace_back(Paging{.type = *type, .key = keys[at], .limit = kElementsAtOnce},
+      found.emplace_back(ElementCursor{.type = *type, .key = keys[at], .limit = kElementsAtOnce},
                          of[1].is_error() ? guess : std::max<int64_t>(of[1].number, 0));
       commands.push_back(found.back().first.command());
     }
@@ -357,13 +357,13 @@ Status read_some_keys(Peer& source, std::span<const std::string> keys, KeySink& 
 // depend on the page size, or on the order in which a set or hash returns its members.
 class Fingerprints final : public KeySink {
  public:
-  struct Print {
+  struct Fingerprint {
     std::vector<uint64_t> parts;
     int64_t end = 0;
   };
 
   Status add_command(const std::string& key, Strings command) override {
-    Print& print = prints_[key];
+    Fingerprint& print = prints_[key];
     const std::string name = command.front();
     if (name == "PEXPIREAT" || (name == "SET" && command.size() > 3)) {
       print.end = std::atoll(command.back().c_str());
@@ -397,18 +397,19 @@ class Fingerprints final : public KeySink {
 
   // Returns the sorted hashes of a key. Duplicates are removed, because SSCAN and HSCAN may return
   // a member twice.
-  Print of(const std::string& key) {
-    Print print = std::move(prints_[key]);
+  Fingerprint of(const std::string& key) {
+    Fingerprint print = std::move(prints_[key]);
     std::sort(print.parts.begin(), print.parts.end());
     print.parts.erase(std::unique(print.parts.begin(), print.parts.end()), print.parts.end());
     return print;
   }
 
  private:
-  std::map<std::string, Print> prints_;
+  std::map<std::string, Fingerprint> prints_;
 };
 
-std::string difference(const Fingerprints::Print& source, const Fingerprints::Print& target) {
+std::string difference(const Fingerprints::Fingerprint& source,
+                       const Fingerprints::Fingerprint& target) {
   constexpr int64_t kClocksDifferMillis = 1'000;
   if (source.parts.empty() != target.parts.empty()) {
     const int64_t end = std::max(source.end, target.end);

@@ -31,7 +31,7 @@ template <class V>
 
 // Returns the text to print for a key: the value if the key holds a string, or the type and element
 // count if it holds a collection, as in "(list of 3)".
-[[nodiscard]] inline std::string value_or_type(const kv::ShownItem& item) {
+[[nodiscard]] inline std::string value_or_type(const kv::ResponseItem& item) {
   if (item.type.empty()) {
     return std::string(item.value);
   }
@@ -52,14 +52,14 @@ auto count_conditions(const Session& session) {
 // Uses the remaining time that the server reports (ttl_ms) instead of the expiry time, because the
 // clock of this machine may be wrong.
 template <class T>
-std::string describe_expiry(const Received<T>& answer) {
+std::string describe_expiry(const DecodedResponse<T>& answer) {
   if (answer.expires == Stamp::never()) {
     return "no expiry";
   }
   return "expires in " + shown_span(get_number(answer.body->tree.get_object(), "ttl_ms"));
 }
 
-std::string describe_item(const Received<kv::ShownItem>& item, const Answer& answer) {
+std::string describe_item(const DecodedResponse<kv::ResponseItem>& item, const Answer& answer) {
   return value_or_type(item) + "\nversion " + std::to_string(item.version) + ", created at " +
          std::to_string(item.created.value()) + ", modified at " +
          std::to_string(item.modified.value()) + ", " + describe_expiry(item) + "\nfrom node " +
@@ -87,7 +87,7 @@ std::string parts_of(Session& session, const json::object& element) {
 
 // Prints all elements of a collection, such as a list. `answer` holds the first page, and the
 // remaining pages are fetched here. With --json, each page is one line.
-Exit print_elements(Session& session, const Target& target, Result<Answer> answer) {
+ExitCode print_elements(Session& session, const UrlBuilder& target, Result<Answer> answer) {
   const std::string type(answer->header("Quorate-Type").value_or(""));
   while (answer.ok() && answer->header("Quorate-Type") == type) {
     const json::object page = object_of(answer);
@@ -98,9 +98,9 @@ Exit print_elements(Session& session, const Target& target, Result<Answer> answe
     }
     session.print(session.json() ? answer->body : lines);
     if (!page.contains("next")) {
-      return Exit::kDone;
+      return ExitCode::kDone;
     }
-    Target next = target;
+    UrlBuilder next = target;
     next.add("cursor", get_bytes(page, "next")).add("limit", "1000");
     answer = session.call({.target = next.text()});
   }
@@ -108,7 +108,7 @@ Exit print_elements(Session& session, const Target& target, Result<Answer> answe
                                   : answer.status());
 }
 
-Exit increment(Session& session, bool down) {
+ExitCode increment(Session& session, bool down) {
   const Arguments& arguments = session.arguments();
   const verb::VerbInfo& verb = kv::kInfoOf<kv::Increment>;
   const std::string text = arguments.words.size() > 1 ? arguments.words[1] : "1";
@@ -123,7 +123,7 @@ Exit increment(Session& session, bool down) {
               [&verb](const json::object& answer) { return said_of(verb.verb, answer); });
 }
 
-Exit touch(Session& session, const Result<json::object>& fields) {
+ExitCode touch(Session& session, const Result<json::object>& fields) {
   if (!fields.ok()) {
     return session.usage_error(fields.status().message());
   }
@@ -132,30 +132,30 @@ Exit touch(Session& session, const Result<json::object>& fields) {
   });
 }
 
-Result<Received<kv::ShownItem>> item_in(const Result<Answer>& answer) {
-  return client::received<kv::ShownItem>(client::body_of(answer));
+Result<DecodedResponse<kv::ResponseItem>> item_in(const Result<Answer>& answer) {
+  return client::received<kv::ResponseItem>(client::body_of(answer));
 }
 
 }  // namespace
 
-Exit kv_put(Session& session) {
+ExitCode kv_put(Session& session) {
   if (count_conditions(session) > 1) {
     return session.usage_error("give at most one of the --if- flags");
   }
   return run_declared(session, kv::kInfoOf<kv::Put>);
 }
 
-Exit kv_cas(Session& session) {
+ExitCode kv_cas(Session& session) {
   if (count_conditions(session) != 1) {
     return session.usage_error("give exactly one of the --if- flags");
   }
   return run_declared(session, kv::kInfoOf<kv::Put>);
 }
 
-Exit kv_get(Session& session) {
+ExitCode kv_get(Session& session) {
   const Arguments& arguments = session.arguments();
   const bool details = session.json() || arguments.has("--meta");
-  Target target = target_of_key(session, arguments.words[0]);
+  UrlBuilder target = target_of_key(session, arguments.words[0]);
   Call call{.target = pass_read_flags(session, target).text()};
   if (details) {
     call.headers.emplace_back("Accept", "application/json");
@@ -167,20 +167,20 @@ Exit kv_get(Session& session) {
   if (answer.ok() && !details) {
     session.print(answer->body);
     session.print(session.io().out_is_terminal && !answer->body.ends_with('\n') ? "\n" : "");
-    return Exit::kDone;
+    return ExitCode::kDone;
   }
   return show(session, item_in(answer),
               [&answer](const auto& item) { return describe_item(item, *answer); });
 }
 
-Exit kv_ttl(Session& session) {
-  Target target = target_of_key(session, session.arguments().words[0]);
+ExitCode kv_ttl(Session& session) {
+  UrlBuilder target = target_of_key(session, session.arguments().words[0]);
   pass_read_flags(session, target).add("meta", "true");
   return show(session, item_in(session.call({.target = target.text()})),
               [](const auto& item) { return describe_expiry(item) + "\n"; });
 }
 
-Exit kv_del(Session& session) {
+ExitCode kv_del(Session& session) {
   const bool is_one = session.arguments().words.size() == 1;
   if (count_conditions(session) > (is_one ? 1 : 0)) {
     return session.usage_error("give at most one --if- flag, and only when deleting a single key");
@@ -188,32 +188,32 @@ Exit kv_del(Session& session) {
   return run_declared(session, is_one ? kv::kInfoOf<kv::Delete> : kv::kInfoOf<kv::DeleteMany>);
 }
 
-Exit kv_touch(Session& session) {
+ExitCode kv_touch(Session& session) {
   return touch(session, fields_given(session, kv::kInfoOf<kv::Touch>));
 }
 
-Exit kv_persist(Session& session) {
+ExitCode kv_persist(Session& session) {
   return touch(session, json::object{{"key", session.arguments().words[0]}, {"persist", true}});
 }
 
-Exit kv_incr(Session& session) { return increment(session, false); }
-Exit kv_decr(Session& session) { return increment(session, true); }
+ExitCode kv_incr(Session& session) { return increment(session, false); }
+ExitCode kv_decr(Session& session) { return increment(session, true); }
 
 // The exit code says whether the tokens were granted, so that a script need not parse the output.
-Exit kv_rate_limit(Session& session) {
+ExitCode kv_rate_limit(Session& session) {
   const Result<json::object> fields = fields_given(session, kv::kInfoOf<kv::RateLimit>);
   if (!fields.ok()) {
     return session.usage_error(fields.status().message());
   }
   const auto answer = ask_about_keys<kv::RateLimit>(session, *fields);
-  const Exit shown = show(session, answer, [](const kv::Rated& rated) {
+  const ExitCode shown = show(session, answer, [](const kv::RateLimitResult& rated) {
     if (rated.allowed) {
       return "allowed, " + std::to_string(rated.tokens_left) + " left\n";
     }
     return "refused, try again in " + shown_span(rated.retry_after) + "\n";
   });
   if (answer.ok() && !answer->allowed) {
-    return Exit::kRefused;
+    return ExitCode::kRefused;
   }
   return shown;
 }
@@ -285,7 +285,7 @@ void set_ttl(const std::string& ttl, json::array& items) {
 
 // Formats a key and its value as one line. The bytes are written unchanged, unless the output is a
 // terminal. For a terminal they are escaped, because it would interpret control characters.
-std::string line_of(Session& session, const kv::ShownItem& item, bool keys_only) {
+std::string line_of(Session& session, const kv::ResponseItem& item, bool keys_only) {
   const auto text = [&session](const std::string& bytes) {
     return session.io().out_is_terminal ? shown(bytes) : bytes;
   };
@@ -320,7 +320,7 @@ Result<bool> print_page(Session& session, const verb::VerbInfo& verb, json::obje
   const auto page =
       client::received<kv::PageResponse>(client::body_of(send_verb(session, verb, query)));
   RETURN_IF_ERROR(print_items(session, page, "items"));
-  for (const kv::ShownItem& item : page->items) {
+  for (const kv::ResponseItem& item : page->items) {
     session.print(session.json() ? ""
                                  : line_of(session, item, session.arguments().has("--keys-only")));
   }
@@ -333,7 +333,7 @@ Result<bool> print_page(Session& session, const verb::VerbInfo& verb, json::obje
 
 // Fetches and prints page after page. --limit applies to the total; without it, all keys are
 // printed.
-Exit print_pages(Session& session, const verb::VerbInfo& verb, Result<json::object> query) {
+ExitCode print_pages(Session& session, const verb::VerbInfo& verb, Result<json::object> query) {
   if (!query.ok()) {
     return session.usage_error(query.status().message());
   }
@@ -344,14 +344,14 @@ Exit print_pages(Session& session, const verb::VerbInfo& verb, Result<json::obje
       return session.fail(more.status());
     }
   }
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 // Prints `count`, the number of affected keys, summed over all requests that a command has sent.
-Exit print_count(Session& session, const verb::Verb& verb, uint64_t count) {
+ExitCode print_count(Session& session, const verb::Verb& verb, uint64_t count) {
   const json::object sum = {{"count", count}};
   session.print(session.json() ? json::serialize(sum) + "\n" : said_of(verb, sum));
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 std::string index_line(const kv::IndexesResponse::Index& index) {
@@ -368,7 +368,7 @@ std::string index_line(const kv::IndexesResponse::Index& index) {
 
 // Splits the items into batches within the server's size limits, and sends one request per batch.
 // Each Raft group stores its part of a batch atomically.
-Exit kv_put_many(Session& session) {
+ExitCode kv_put_many(Session& session) {
   Result<json::array> items = items_to_put(session);
   if (!items.ok()) {
     return session.fail_input(items.status());
@@ -409,10 +409,10 @@ Exit kv_put_many(Session& session) {
   return print_count(session, kv::PutMany::kVerb, count);
 }
 
-Exit kv_get_many(Session& session) {
+ExitCode kv_get_many(Session& session) {
   return show(session, ask_for(session, false), [&session](const kv::ItemsResponse& found) {
     std::string lines;
-    for (const kv::ShownItem& item : found.items) {
+    for (const kv::ResponseItem& item : found.items) {
       if (item.version != 0) {
         lines += line_of(session, item, false);
       }
@@ -421,7 +421,7 @@ Exit kv_get_many(Session& session) {
   });
 }
 
-Exit kv_exists(Session& session) {
+ExitCode kv_exists(Session& session) {
   const std::vector<std::string>& keys = session.arguments().words;
   const auto found = ask_for(session, true);
   if (!found.ok()) {
@@ -435,20 +435,20 @@ Exit kv_exists(Session& session) {
     lines += keys[at] + (exists ? "\tyes\n" : "\tno\n");
   }
   session.print(session.json() ? found->body->text : lines);
-  return all_exist ? Exit::kDone : Exit::kRefused;
+  return all_exist ? ExitCode::kDone : ExitCode::kRefused;
 }
 
-Exit kv_scan(Session& session) {
+ExitCode kv_scan(Session& session) {
   return print_pages(session, kv::kInfoOf<kv::Scan>, range_given(session, kv::kInfoOf<kv::Scan>));
 }
 
-Exit kv_find(Session& session) {
+ExitCode kv_find(Session& session) {
   return print_pages(session, kv::kInfoOf<kv::Find>, fields_given(session, kv::kInfoOf<kv::Find>));
 }
 
 // Repeats the request until the range is empty. The server deletes a limited number of keys per
 // request, so that other clients are not blocked.
-Exit kv_delete_range(Session& session) {
+ExitCode kv_delete_range(Session& session) {
   const verb::VerbInfo& verb = kv::kInfoOf<kv::DeleteRange>;
   const Result<json::object> fields = range_given(session, verb);
   if (!fields.ok()) {
@@ -471,7 +471,7 @@ Exit kv_delete_range(Session& session) {
   return print_count(session, verb.verb, count);
 }
 
-Exit kv_indexes(Session& session) {
+ExitCode kv_indexes(Session& session) {
   return show(session, ask_about_keys<kv::Indexes>(session, {}), [](const auto& list) {
     std::string lines;
     for (const kv::IndexesResponse::Index& index : list.indexes) {
@@ -502,9 +502,9 @@ std::string describe_answers(const json::object& body, bool held) {
 
 // Reads the response stream of a watch: splits it into lines, prints and counts the changes, and
 // remembers the last cursor so that the watch can resume.
-class Follower {
+class WatchPrinter {
  public:
-  Follower(Session& session, uint64_t max) : session_(session), left_(max) {}
+  WatchPrinter(Session& session, uint64_t max) : session_(session), left_(max) {}
 
   // Returns false when enough events were printed, or the watch has ended with an error.
   bool handle_chunk(std::string_view piece) {
@@ -571,7 +571,7 @@ class Follower {
 
 }  // namespace
 
-Exit kv_txn(Session& session) {
+ExitCode kv_txn(Session& session) {
   Result<std::string> text = read_value(session, 0);
   if (!text.ok()) {
     return session.fail_input(text.status());
@@ -583,14 +583,14 @@ Exit kv_txn(Session& session) {
                                                .target = target_of(session, "/v1/kv:txn").text(),
                                                .body = std::move(*text)});
   const bool held = get_flag(object_of(answer), "held");
-  const Exit shown =
+  const ExitCode shown =
       show(session, answer, [&](const json::object& body) { return describe_answers(body, held); });
-  return shown == Exit::kDone && !held ? Exit::kRefused : shown;
+  return shown == ExitCode::kDone && !held ? ExitCode::kRefused : shown;
 }
 
 // If the node fails, the watch resumes on another node from the last cursor. The command gives up
 // if no node accepts the watch within --timeout.
-Exit kv_watch(Session& session) {
+ExitCode kv_watch(Session& session) {
   const Arguments& arguments = session.arguments();
   const Result<uint64_t> count = parse_whole(arguments.value("--count").value_or("0"), "--count");
   if (!count.ok() || (!arguments.words.empty() && arguments.has("--prefix"))) {
@@ -599,10 +599,10 @@ Exit kv_watch(Session& session) {
   }
   const std::string prefix =
       arguments.words.empty() ? arguments.value("--prefix").value_or("") : arguments.words[0];
-  Follower follower(session, *count == 0 ? UINT64_MAX : *count);
+  WatchPrinter follower(session, *count == 0 ? UINT64_MAX : *count);
   std::string after = arguments.value("--after").value_or("");
   for (RetryTimer retry_timer = session.retry_timer();;) {
-    Target target = target_of(session, "/v1/kv:watch");
+    UrlBuilder target = target_of(session, "/v1/kv:watch");
     target.add("prefix_base64", base64_encode(prefix)).add("format", "lines");
     if (!after.empty()) {
       target.add("after", after);
@@ -614,11 +614,11 @@ Exit kv_watch(Session& session) {
     if (!follower.failure().ok()) {
       return session.fail(follower.failure());
     }
-    if (row_of(status.code()).retry == Retry::kNo && !status.ok()) {
+    if (row_of(status.code()).retry == RetrySafety::kNo && !status.ok()) {
       return session.fail(status);
     }
     if (status.ok() && follower.is_enough()) {
-      return Exit::kDone;
+      return ExitCode::kDone;
     }
     // The node has stopped or failed, so reconnect. If the watch has made progress, resume from the
     // new cursor and restart the retry timeout.

@@ -91,7 +91,7 @@ Status put_wishes(const Arguments& arguments, json::object& body) {
   return Status::success();
 }
 
-Exit create(Session& session) {
+ExitCode create(Session& session) {
   const Arguments& arguments = session.arguments();
   json::object body = {{"name", arguments.words[0]}};
   if (const Status status = put_wishes(arguments, body); !status.ok()) {
@@ -107,7 +107,7 @@ Exit create(Session& session) {
   return show(session, post(session, "/v1/keyspaces", body), describe);
 }
 
-Exit change(Session& session) {
+ExitCode change(Session& session) {
   json::object body;
   const Status status = put_wishes(session.arguments(), body);
   if (!status.ok() || body.empty()) {
@@ -121,19 +121,19 @@ Exit change(Session& session) {
               describe);
 }
 
-Exit status(Session& session) {
+ExitCode status(Session& session) {
   return show(session, session.call({.target = target_of_name(session.arguments().words[0])}),
               describe);
 }
 
-Exit drop(Session& session) {
+ExitCode drop(Session& session) {
   return show(
       session,
       session.write({.method = "DELETE", .target = target_of_name(session.arguments().words[0])}),
       [](const json::object&) { return std::string("dropped\n"); });
 }
 
-Exit list(Session& session) {
+ExitCode list(Session& session) {
   std::vector<std::vector<std::string>> rows = {
       {"NAME", "STATE", "PARTITIONS", "KEYS MAX", "BYTES MAX", "COMPRESSED FROM"}};
   const Status status = each_keyspace(session, [&](const json::object& keyspace) {
@@ -152,7 +152,7 @@ Exit list(Session& session) {
     return session.fail(status);
   }
   session.print(session.json() ? "" : table(rows, 2));
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 constexpr Flag kKeysMax = {"--keys-max", "N", "maximum number of keys, or 'none'"};
@@ -212,7 +212,7 @@ const Command kKeyspaceCommands[] = {
 
 std::span<const Command> keyspace_commands() { return kKeyspaceCommands; }
 
-Exit keyspace_main(const std::vector<std::string>& words, Io& io) {
+ExitCode keyspace_main(const std::vector<std::string>& words, Io& io) {
   return run_command("keyspace", "Keyspaces: named sets of keys with their own quota.",
                      kKeyspaceCommands, words, io);
 }

@@ -55,7 +55,7 @@ void append_resp(const Strings& command, std::string& out) {
 }
 
 Result<std::vector<ReplyTree>> KeyspacePeer::run(const std::vector<Strings>& commands) {
-  Target target("/v1/kv:commands");
+  UrlBuilder target("/v1/kv:commands");
   pass_read_flags(session_, target).add("keyspace", keyspace_);
   std::vector<ReplyTree> replies(commands.size());
   std::vector<size_t> left(commands.size());
@@ -116,7 +116,7 @@ Result<RedisUrl> RedisUrl::parse(std::string_view text) {
   return url;
 }
 
-void RedisPeer::Close::operator()(BIO* socket) const { BIO_free_all(socket); }
+void RedisPeer::ConnectionCloser::operator()(BIO* socket) const { BIO_free_all(socket); }
 
 Status RedisPeer::connect(const RedisUrl& url, const std::string& authority) {
   (void)std::signal(SIGPIPE, SIG_IGN);
@@ -180,7 +180,7 @@ Status RedisPeer::add_tls(const std::string& host, const std::string& authority)
   return Status::success();
 }
 
-bool RedisPeer::next_part(redis::Part& part) {
+bool RedisPeer::next_part(redis::ReplyElement& part) {
   for (;;) {
     std::string_view rest = std::string_view(received_).substr(taken_);
     if (!rest.empty() && std::string_view("+-:$*").find(rest.front()) == std::string_view::npos) {
@@ -227,7 +227,7 @@ Result<std::vector<ReplyTree>> RedisPeer::run(const std::vector<Strings>& comman
 
 Status RedisPeer::receive(ReplyTree& reply) {
   reply = {};
-  if (!kv::read_reply([this](redis::Part& part) { return next_part(part); }, reply)) {
+  if (!kv::read_reply([this](redis::ReplyElement& part) { return next_part(part); }, reply)) {
     return Status(Code::kUnavailable,
                   name_ + " did not send a valid Redis reply: " + socket_problem());
   }

@@ -68,13 +68,13 @@ class RedisPeer final : public Peer {
   [[nodiscard]] Status receive(ReplyTree& reply);
 
  private:
-  struct Close {
+  struct ConnectionCloser {
     void operator()(bio_st* socket) const;
   };
   [[nodiscard]] Status add_tls(const std::string& host, const std::string& authority);
-  [[nodiscard]] bool next_part(redis::Part& part);
+  [[nodiscard]] bool next_part(redis::ReplyElement& part);
 
-  std::unique_ptr<bio_st, Close> socket_;
+  std::unique_ptr<bio_st, ConnectionCloser> socket_;
   std::string name_;
   std::string received_;
   size_t taken_ = 0;  // the bytes of received_ that have been parsed

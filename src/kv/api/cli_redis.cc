@@ -47,9 +47,9 @@ void finish_on_signal() {
 }
 
 // Passes commands on to a KeyWriter, and notes which keys exist in the source.
-class NotingSink final : public KeySink {
+class KeyRecordingSink final : public KeySink {
  public:
-  explicit NotingSink(KeyWriter& writer) : writer_(writer) {}
+  explicit KeyRecordingSink(KeyWriter& writer) : writer_(writer) {}
   Status add_command(const std::string& key, Strings command) override {
     found.insert(key);
     if (command.front() == "XSETID") {
@@ -367,7 +367,7 @@ class RedisImport {
   Result<Failures> copy(Database& database, Keys keys) {
     KeyspacePeer target(session_, database.keyspace);
     KeyWriter writer(target);
-    NotingSink sink(writer);
+    KeyRecordingSink sink(writer);
     RETURN_IF_ERROR(read_keys(source_, database.is_in_source ? keys : Keys(), sink));
     writer.failures.merge(sink.failures);
     RETURN_IF_ERROR(writer.finish());
@@ -463,7 +463,7 @@ class RedisImport {
 
   // ---- following --------------------------------------------------------------------------------
 
-  enum class Round : uint8_t {
+  enum class ImportPass : uint8_t {
     kChanged,  // copies and compares the keys that have changed
     kRetry,    // also those that have failed
     kLast,     // also all streams, since Redis does not report changes of their consumer groups
@@ -498,10 +498,10 @@ class RedisImport {
   // ways: a counter has decreased, or the INFO counter has not grown despite our own INFO calls.
   //
   // If Redis reports no statistics, the result is true only in the last round of copying.
-  bool may_have_swapped(Round round) {
+  bool may_have_swapped(ImportPass round) {
     auto before = std::exchange(calls_, count_calls());
     if (calls_.empty()) {
-      return round == Round::kLast;
+      return round == ImportPass::kLast;
     }
     return before.empty() || calls_["cmdstat_swapdb"] != before["cmdstat_swapdb"] ||
            calls_["cmdstat_info"] <= before["cmdstat_info"] ||
@@ -510,19 +510,19 @@ class RedisImport {
   }
 
   Status follow() {
-    RETURN_IF_ERROR(run_round(Round::kRetry));
+    RETURN_IF_ERROR(run_round(ImportPass::kRetry));
     finish_on_signal();
     print_failures();
     session_.io().error(
         "quorate: the copy is complete, and is being kept in sync. Stop the writers, and then "
         "press Ctrl-C or send SIGTERM to finish\n");
     while (is_told_to_finish == 0) {
-      RETURN_IF_ERROR(run_round(Round::kChanged));
+      RETURN_IF_ERROR(run_round(ImportPass::kChanged));
       std::this_thread::sleep_for(std::chrono::milliseconds(20));
     }
     RETURN_IF_ERROR(copy_functions(true));
-    RETURN_IF_ERROR(run_round(Round::kLast));
-    RETURN_IF_ERROR(run_round(Round::kVerdict));
+    RETURN_IF_ERROR(run_round(ImportPass::kLast));
+    RETURN_IF_ERROR(run_round(ImportPass::kVerdict));
     for (Database& database : databases_) {
       if (database.is_used && database.is_in_source) {
         RETURN_IF_ERROR(list_unmatched(database));
@@ -555,7 +555,7 @@ class RedisImport {
     return Status::success();
   }
 
-  Status run_round(Round round) {
+  Status run_round(ImportPass round) {
     RETURN_IF_ERROR(changes_.poll());
     const bool has_swapped = may_have_swapped(round);
     if (std::exchange(changes_.has_flushed, false) || has_swapped) {
@@ -567,19 +567,19 @@ class RedisImport {
     for (Database& database : databases_) {
       Strings& keys = database.keys;
       keys.assign(changed.begin(), database.is_used ? changed.end() : changed.begin());
-      if (round == Round::kRetry || round == Round::kLast) {
+      if (round == ImportPass::kRetry || round == ImportPass::kLast) {
         for (const auto& [key, reason] : database.failures) {
           keys.push_back(key);
         }
       }
-      if (round == Round::kLast) {
+      if (round == ImportPass::kLast) {
         keys.insert(keys.end(), database.streams.begin(), database.streams.end());
       }
       for (const std::string& key : keys) {
         database.failures.erase(key);
       }
     }
-    if (round != Round::kVerdict) {
+    if (round != ImportPass::kVerdict) {
       RETURN_IF_ERROR(each_batch("copying", &RedisImport::copy));
     }
     RETURN_IF_ERROR(each_batch("comparing", &RedisImport::compare));
@@ -652,7 +652,7 @@ class RespExport final : public KeySink {
 
 }  // namespace
 
-Exit kv_import_redis(Session& session) {
+ExitCode kv_import_redis(Session& session) {
   const std::string& source = session.arguments().words[0];
   std::optional<RedisUrl> url;
   if (source.starts_with("redis://") || source.starts_with("rediss://")) {
@@ -692,7 +692,7 @@ Exit kv_import_redis(Session& session) {
   } else {
     session.print(text + "; " + std::to_string(import.failed) + " could not be copied or differ\n");
   }
-  return import.failed == 0 ? Exit::kDone : Exit::kRefused;
+  return import.failed == 0 ? ExitCode::kDone : ExitCode::kRefused;
 }
 
 // Exports all 16 Redis databases of a keyspace as Redis commands. --keyspace can also select a

@@ -139,7 +139,7 @@ Status check_values(const json::object& entry) {
   return Status::success();
 }
 
-Status add_line(std::string_view line, Upload& upload) {
+Status add_line(std::string_view line, BatchUploader& upload) {
   const Result<json::object> entry = client::parse_user_object(line);
   if (!entry.ok()) {
     return entry.status().saying("the entry " + entry.status().message());
@@ -149,7 +149,7 @@ Status add_line(std::string_view line, Upload& upload) {
   return upload.add(*entry);
 }
 
-Status import_lines(Lines& lines, Upload& upload) {
+Status import_lines(LineReader& lines, BatchUploader& upload) {
   std::string line;
   for (uint64_t number = 1;; ++number) {
     const Result<bool> more = lines.next(line);
@@ -172,7 +172,7 @@ Status import_lines(Lines& lines, Upload& upload) {
 
 Status each_page_of(Session& session, const std::string& keyspace, bool keys_only,
                     const std::function<Status(const json::array&)>& take) {
-  Target target("/v1/kv:scan");
+  UrlBuilder target("/v1/kv:scan");
   pass_read_flags(session, keyspace.empty() ? target : target.add("keyspace", keyspace));
   std::string after;
   do {
@@ -192,7 +192,7 @@ Status each_page_of(Session& session, const std::string& keyspace, bool keys_onl
   return Status::success();
 }
 
-Exit kv_export(Session& session) {
+ExitCode kv_export(Session& session) {
   const Arguments& arguments = session.arguments();
   const std::string format = arguments.value("--format").value_or("json");
   if (format != "json" && format != "resp") {
@@ -225,10 +225,10 @@ Exit kv_export(Session& session) {
       session.print("ok, " + std::to_string(exported) + " exported\n");
     }
   }
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
-Exit kv_import(Session& session) {
+ExitCode kv_import(Session& session) {
   const Arguments& arguments = session.arguments();
   const std::string source = arguments.words.empty() ? "-" : arguments.words[0];
   if (source.starts_with("redis://") || source.starts_with("rediss://") ||
@@ -240,13 +240,13 @@ Exit kv_import(Session& session) {
       return session.usage_error(flag + " requires an import from redis:// or from an RDB file");
     }
   }
-  Result<Lines> lines = Lines::open(source);
+  Result<LineReader> lines = LineReader::open(source);
   if (!lines.ok()) {
     return session.fail(lines.status());
   }
-  Upload upload(session, arguments.value("--keyspace").value_or(""));
-  // Skip input lines whose expiry time has passed. By default, Upload would delete their keys, but
-  // such a key may have been created again since the export.
+  BatchUploader upload(session, arguments.value("--keyspace").value_or(""));
+  // Skip input lines whose expiry time has passed. By default, BatchUploader would delete their
+  // keys, but such a key may have been created again since the export.
   upload.leave_ended();
   const Status status = import_lines(*lines, upload);
   if (!status.ok()) {
@@ -267,7 +267,7 @@ Exit kv_import(Session& session) {
   } else {
     session.print("ok, " + stored + " stored" + left + "\n");
   }
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 }  // namespace quorate::cli

@@ -32,18 +32,18 @@ uint64_t now_millis() {
       std::chrono::duration_cast<std::chrono::milliseconds>(since).count());
 }
 
-Upload::Upload(Session& session, std::string keyspace, std::optional<uint64_t> then)
+BatchUploader::BatchUploader(Session& session, std::string keyspace, std::optional<uint64_t> then)
     : session_(session), keyspace_(std::move(keyspace)), then_(then) {}
 
-std::string Upload::target(std::string path) const {
-  Target target(std::move(path));
+std::string BatchUploader::target(std::string path) const {
+  UrlBuilder target(std::move(path));
   if (!keyspace_.empty()) {
     target.add("keyspace", keyspace_);
   }
   return target.text();
 }
 
-Status Upload::add(const json::object& entry) {
+Status BatchUploader::add(const json::object& entry) {
   json::object item;
   copy_bytes(entry, "key", item);
   if (item.empty()) {
@@ -92,7 +92,7 @@ Status Upload::add(const json::object& entry) {
   return send_items();
 }
 
-Status Upload::send_items() {
+Status BatchUploader::send_items() {
   if (items_count_ == 0) {
     return Status::success();
   }
@@ -105,7 +105,7 @@ Status Upload::send_items() {
   return Status::success();
 }
 
-Status Upload::send_gone() {
+Status BatchUploader::send_gone() {
   if (gone_.empty()) {
     return Status::success();
   }
@@ -114,7 +114,7 @@ Status Upload::send_gone() {
   return post(session_, target("/v1/kv:delete_many"), body).status();
 }
 
-Status Upload::finish() {
+Status BatchUploader::finish() {
   RETURN_IF_ERROR(send_items());
   return send_gone();
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Upload: writes many keys to a cluster. It splits them into batches within the server's size
-// limits, and keeps only one batch in memory.
+// BatchUploader: writes many keys to a cluster. It splits them into batches within the server's
+// size limits, and keeps only one batch in memory.
 #pragma once
 
 #include <boost/json/array.hpp>
@@ -16,11 +16,11 @@ namespace quorate::cli {
 // The wall-clock time of this machine, in milliseconds since 1970.
 [[nodiscard]] uint64_t now_millis();
 
-class Upload {
+class BatchUploader {
  public:
   // By default, keys keep their absolute expiry times. If `then` (Unix milliseconds) is set, their
   // TTLs resume from that moment: a key that had 10 s left at `then` expires 10 s from now.
-  Upload(Session& session, std::string keyspace, std::optional<uint64_t> then = {});
+  BatchUploader(Session& session, std::string keyspace, std::optional<uint64_t> then = {});
 
   // Adds a write, {"key","value"}, or a deletion, {"key","gone":true}. A write may also have
   // "expires_at_ms" or "ttl". Binary data goes into "key_base64" and "value_base64". An entry that

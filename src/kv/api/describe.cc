@@ -27,14 +27,14 @@ std::map<std::string, kv::KeyspaceId> keyspaces_in(const LocalRead& catalogue) {
       state->query(meta::ListObjects{ServiceId::kKv, "", kKeyspacesShownMax}, catalogue.now);
   const auto* const list = answer.ok() ? std::get_if<meta::ObjectList>(&*answer) : nullptr;
   if (list != nullptr) {
-    for (const meta::Object& object : list->objects) {
+    for (const meta::CatalogObject& object : list->objects) {
       ids.try_emplace(object.name, kv::KeyspaceId(static_cast<uint32_t>(object.id)));
     }
   }
   return ids;
 }
 
-void report_keyspaces(const Led& led, Metrics& metrics) {
+void report_keyspaces(const LedMachines& led, Metrics& metrics) {
   for (const auto& [name, id] : keyspaces_in(led.catalogue)) {
     kv::Usage sum;
     for (const LocalRead& here : led.machines) {
@@ -71,7 +71,7 @@ ServiceInfo describe_kv() {
                 return host<kv::State>(kv::State::Options{.make_interpreter = redis::make_lua});
               },
           .report_objects = report_keyspaces,
-          .live = [](const Hosted& machine, Stamp) -> LiveView {
+          .live = [](const AnyMachine& machine, Stamp) -> LiveView {
             const kv::Usage usage = typed<kv::State>(&machine)->usage();
             return {{{"keys", usage.keys}, {"bytes", usage.bytes}}};
           }};

@@ -9,8 +9,9 @@ namespace {
 constexpr size_t kReplyDepthMax = 16;
 const ReplyTree kNoReply;
 
-bool read_nested(const std::function<bool(redis::Part&)>& next, ReplyTree& reply, size_t depth) {
-  redis::Part part;
+bool read_nested(const std::function<bool(redis::ReplyElement&)>& next, ReplyTree& reply,
+                 size_t depth) {
+  redis::ReplyElement part;
   if (depth == kReplyDepthMax || !next(part)) {
     return false;
   }
@@ -46,12 +47,12 @@ const ReplyTree& ReplyTree::field(std::string_view name) const {
   return kNoReply;
 }
 
-bool read_reply(const std::function<bool(redis::Part&)>& next, ReplyTree& reply) {
+bool read_reply(const std::function<bool(redis::ReplyElement&)>& next, ReplyTree& reply) {
   return read_nested(next, reply, 0);
 }
 
 bool take_reply(std::string_view& bytes, ReplyTree& reply) {
-  return read_reply([&bytes](redis::Part& part) { return take_part(bytes, part); }, reply);
+  return read_reply([&bytes](redis::ReplyElement& part) { return take_part(bytes, part); }, reply);
 }
 
 std::optional<redis::Type> type_named(std::string_view name) {
@@ -81,14 +82,14 @@ std::string entry_id_behind(std::string_view text) {
   return std::to_string(id->first) + "-" + std::to_string(id->second);
 }
 
-bool Paging::has_valid_cursor() const {
+bool ElementCursor::has_valid_cursor() const {
   uint64_t number = 0;
   return cursor.empty() ||
          (type == redis::Type::kStream ? parse_entry_id(cursor).has_value()
                                        : read_whole(cursor, number) && number < INT64_MAX - limit);
 }
 
-Strings Paging::command() const {
+Strings ElementCursor::command() const {
   const std::string first = cursor.empty() ? "0" : cursor;
   const std::string last = std::to_string(rank_of(cursor) + limit - 1);
   const std::string count = std::to_string(limit);
@@ -103,7 +104,7 @@ Strings Paging::command() const {
   return {"GET", key};
 }
 
-std::vector<Strings> Paging::parse_page(const ReplyTree& reply) {
+std::vector<Strings> ElementCursor::parse_page(const ReplyTree& reply) {
   const bool is_scan = type == redis::Type::kSet || type == redis::Type::kHash;
   const size_t width = type == redis::Type::kHash || type == redis::Type::kSortedSet ? 2 : 1;
   const ReplyTree& list = is_scan ? reply.at(1) : reply;

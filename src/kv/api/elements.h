@@ -20,7 +20,7 @@ using Strings = std::vector<std::string>;
 
 // A parsed RESP2 reply, including its nested elements.
 struct ReplyTree {
-  char kind = '_';  // the RESP type byte, as in redis::Part
+  char kind = '_';  // the RESP type byte, as in redis::ReplyElement
   std::string text = {};
   int64_t number = 0;
   std::vector<ReplyTree> items = {};
@@ -34,7 +34,8 @@ struct ReplyTree {
   [[nodiscard]] const ReplyTree& field(std::string_view name) const;
 };
 // These return false if the reply is incomplete or damaged.
-[[nodiscard]] bool read_reply(const std::function<bool(redis::Part&)>& next, ReplyTree& reply);
+[[nodiscard]] bool read_reply(const std::function<bool(redis::ReplyElement&)>& next,
+                              ReplyTree& reply);
 [[nodiscard]] bool take_reply(std::string_view& bytes, ReplyTree& reply);
 
 [[nodiscard]] std::optional<redis::Type> type_named(std::string_view name);
@@ -44,7 +45,7 @@ using EntryId = std::pair<uint64_t, uint64_t>;
 // Returns the smallest stream entry id after the id `text`, or an empty string if there is none.
 [[nodiscard]] std::string entry_id_behind(std::string_view text);
 
-struct Paging {
+struct ElementCursor {
   redis::Type type;
   std::string key;
   std::string cursor = {};  // empty: at the beginning

@@ -26,7 +26,7 @@ namespace quorate::http {
 
 // An HTTP request together with the keyspace that it addresses. Its query parameters have already
 // been validated for its route.
-struct Asked {
+struct KeyspaceRequest {
   const Request& request;
   kv::KeyspaceId keyspace;
 };
@@ -45,7 +45,7 @@ class JsonResponse {
   [[gnu::noinline]] ~JsonResponse() = default;
 
   [[nodiscard]] JsonWriter& json() { return json_; }
-  [[gnu::noinline]] void send(const Responder& responder, const state::Origin& origin) {
+  [[gnu::noinline]] void send(const Responder& responder, const state::AnswerOrigin& origin) {
     json_.end_object();
     response_.body += '\n';
     add_origin(origin, response_);
@@ -57,10 +57,9 @@ class JsonResponse {
   JsonWriter json_{response_.body};
 };
 
-// KvRows: the handlers of the routes for keys.
-class KvRows {
+class KeyHandlers {
  public:
-  explicit KvRows(const KvParts& parts)
+  explicit KeyHandlers(const KvDependencies& parts)
       : api_(parts.api),
         clock_(parts.clock),
         watches_(std::make_shared<KeyWatches>(parts.api, parts.clock, parts.timer)),
@@ -69,14 +68,14 @@ class KvRows {
   // The generic handler: reads the command or query V from the request, and runs it. `kCall` is the
   // member function of kv::Api that runs it; the default is write().
   template <class V, auto kCall = nullptr>
-  [[nodiscard]] Status declared(const Asked& asked, const Responder& responder);
+  [[nodiscard]] Status declared(const KeyspaceRequest& asked, const Responder& responder);
   // Like declared<kv::Put>(), with a fast path for a request that has only a key and a value.
-  [[nodiscard]] Status put(const Asked& asked, const Responder& responder);
+  [[nodiscard]] Status put(const KeyspaceRequest& asked, const Responder& responder);
 
-  [[nodiscard]] Status get(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status commands(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status txn(const Asked& asked, const Responder& responder);
-  [[nodiscard]] Status watch(const Asked& asked, const Responder& responder) {
+  [[nodiscard]] Status get(const KeyspaceRequest& asked, const Responder& responder);
+  [[nodiscard]] Status commands(const KeyspaceRequest& asked, const Responder& responder);
+  [[nodiscard]] Status txn(const KeyspaceRequest& asked, const Responder& responder);
+  [[nodiscard]] Status watch(const KeyspaceRequest& asked, const Responder& responder) {
     return watches_->watch(asked.keyspace, asked.request, responder);
   }
 
@@ -85,9 +84,10 @@ class KvRows {
   // keeps alive.
   void get_any(const kv::Get& get, const kv::ReadOptions& options, const Responder& responder);
   void send_item(const kv::Get& get, const Responder& responder, Status status,
-                 const kv::Item& item, const state::Origin& origin);
+                 const kv::Item& item, const state::AnswerOrigin& origin);
   // Responds with a page of a collection. REQUIRES: the client has read access to the key.
-  [[nodiscard]] Status browse(const Asked& asked, const kv::Item& item, const Responder& responder);
+  [[nodiscard]] Status browse(const KeyspaceRequest& asked, const kv::Item& item,
+                              const Responder& responder);
   // Returns a callback that sends an operation's result or error to the client. The function
   // `write` converts a successful result to JSON fields.
   template <class T, class Write>
@@ -100,9 +100,9 @@ class KvRows {
 };
 
 template <class T, class Write>
-auto KvRows::answer(const Responder& responder, Write write) const {
+auto KeyHandlers::answer(const Responder& responder, Write write) const {
   return [responder, write = std::move(write), this](const Result<T>& fields,
-                                                     const state::Origin& origin) {
+                                                     const state::AnswerOrigin& origin) {
     if (!fields.ok()) {
       fail_from(responder, fields.status(), origin);
       return;
@@ -154,7 +154,7 @@ auto read_options_of(const Request& request) {
 // into the handler of every route.
 class VerbReader {
  public:
-  [[gnu::noinline]] VerbReader(const Asked& asked, bool has_json_body)
+  [[gnu::noinline]] VerbReader(const KeyspaceRequest& asked, bool has_json_body)
       : keyspace_(asked.keyspace),
         query_(asked.request, texts_),
         json_(body_, texts_, asked.request.body) {
@@ -171,7 +171,7 @@ class VerbReader {
 
   template <class V>
   [[nodiscard]] V read() {
-    return kv::Form(*source_, keyspace_, texts_).read<V>();
+    return kv::RequestBuilder(*source_, keyspace_, texts_).read<V>();
   }
   // Returns the first error in the request.
   [[nodiscard, gnu::noinline]] Status finish() {
@@ -185,7 +185,7 @@ class VerbReader {
   const kv::KeyspaceId keyspace_;
   boost::json::object body_;
   Status parse_status_;
-  kv::Texts texts_;
+  kv::StringArena texts_;
   KvQuery query_;
   KvBody json_;
   verb::FieldSource* source_ = &query_;
@@ -205,7 +205,7 @@ bool is_plain(const Request& request) {
 }  // namespace
 
 template <class V, auto kCall>
-Status KvRows::declared(const Asked& asked, const Responder& responder) {
+Status KeyHandlers::declared(const KeyspaceRequest& asked, const Responder& responder) {
   const auto options = read_options_of<V>(asked.request);
   RETURN_IF_ERROR(options);
   VerbReader reader(asked, kv::has_json_body(V::kVerb));
@@ -223,7 +223,7 @@ Status KvRows::declared(const Asked& asked, const Responder& responder) {
   return Status::success();
 }
 
-Status KvRows::put(const Asked& asked, const Responder& responder) {
+Status KeyHandlers::put(const KeyspaceRequest& asked, const Responder& responder) {
   const Request& request = asked.request;
   if (!is_plain(request)) {
     return declared<kv::Put>(asked, responder);
@@ -231,10 +231,10 @@ Status KvRows::put(const Asked& asked, const Responder& responder) {
   const kv::Put put{asked.keyspace, request.parameter("key"), request.body};
   // Unlike the function from writer_of(), this lambda captures nothing, so storing the callback
   // needs no allocation.
-  const auto write = [](const kv::Written& written, JsonWriter& json, Stamp now) {
+  const auto write = [](const kv::PutResult& written, JsonWriter& json, Stamp now) {
     write_fields(kv::PutResponse::of(written, {}), now, json);
   };
-  api_.write(put, {.caller = request.caller.get()}, answer<kv::Written>(responder, write));
+  api_.write(put, {.caller = request.caller.get()}, answer<kv::PutResult>(responder, write));
   return Status::success();
 }
 
@@ -243,63 +243,65 @@ namespace {
 // ---- the table ----------------------------------------------------------------------------------
 
 // A handler. It returns an error if the request is invalid; otherwise it responds, now or later.
-using KvRun = Status (KvRows::*)(const Asked&, const Responder&);
+using KvRun = Status (KeyHandlers::*)(const KeyspaceRequest&, const Responder&);
 
 struct KvRoute {
-  RouteText text;  // empty if it is generated from the declaration in `verb`
+  RouteDoc text;  // empty if it is generated from the declaration in `verb`
   KvRun run;
   const verb::VerbInfo* verb = nullptr;
 };
 
 template <class V, auto kCall = nullptr>
-constexpr KvRoute declared(KvRun run = &KvRows::declared<V, kCall>) {
+constexpr KvRoute declared(KvRun run = &KeyHandlers::declared<V, kCall>) {
   return {{.method = Method::kOther, .pattern = {}}, run, &kv::kInfoOf<V>};
 }
 
 constexpr std::string_view kKvGroup = "Keys and values";
 constexpr std::string_view kSameForBytes = "Base64 form of the parameter, for binary data.";
 
-constexpr Parameter kKeyspace = {"keyspace", In::kQuery, "string",
+constexpr Parameter kKeyspace = {"keyspace", ParameterIn::kQuery, "string",
                                  "The keyspace to use. You can also set it with the "
                                  "Quorate-Keyspace header. Default: 'default'."};
-constexpr Parameter kFence = {"fence", In::kQuery, "string",
+constexpr Parameter kFence = {"fence", ParameterIn::kQuery, "string",
                               "A fencing token, as LOCK=TOKEN. The write is rejected if a later "
                               "holder of the lock has already written to the same Raft group and "
                               "keyspace. You can also use the Quorate-Fence header."};
-constexpr Parameter kFenceDomain = {"fence_domain", In::kQuery, "integer",
+constexpr Parameter kFenceDomain = {"fence_domain", ParameterIn::kQuery, "integer",
                                     "The domain of the lock named in 'fence'. Default: 0."};
-constexpr Parameter kConsistency = {"consistency", In::kQuery, "string",
+constexpr Parameter kConsistency = {"consistency", ParameterIn::kQuery, "string",
                                     "linearizable (default), follower, bounded, eventual."};
-constexpr Parameter kBound = {"bound", In::kQuery, "string",
+constexpr Parameter kBound = {"bound", ParameterIn::kQuery, "string",
                               "Maximum staleness for consistency=bounded, such as 100ms."};
-constexpr Parameter kIfMatch = {"If-Match", In::kHeader, "string",
+constexpr Parameter kIfMatch = {"If-Match", ParameterIn::kHeader, "string",
                                 "Write only if the key has this ETag. With *, only if it exists."};
-constexpr Parameter kIfNoneMatch = {"If-None-Match", In::kHeader, "string",
+constexpr Parameter kIfNoneMatch = {"If-None-Match", ParameterIn::kHeader, "string",
                                     "With *, write only if the key does not exist."};
 
 constexpr Parameter kGet[] = {
-    {"key", In::kPath, "string", kv::kKeyName.text},
+    {"key", ParameterIn::kPath, "string", kv::kKeyName.text},
     kConsistency,
     kBound,
-    {"meta", In::kQuery, "boolean", "Return only the metadata of the key, as JSON."},
-    {"cursor", In::kQuery, "string", "For a collection: the value of 'next' in the previous page."},
-    {"limit", In::kQuery, "integer",
+    {"meta", ParameterIn::kQuery, "boolean", "Return only the metadata of the key, as JSON."},
+    {"cursor", ParameterIn::kQuery, "string",
+     "For a collection: the value of 'next' in the previous page."},
+    {"limit", ParameterIn::kQuery, "integer",
      "For a collection: the approximate number of elements per page, at most 1000. Default: 100."},
-    {"Accept", In::kHeader, "string",
+    {"Accept", ParameterIn::kHeader, "string",
      "application/json: return the value and its metadata as JSON."},
     kKeyspace,
     kTimeoutParameter};
 constexpr Parameter kWatch[] = {
-    {"prefix", In::kQuery, "string", "Watch only keys with this prefix. Default: all keys."},
-    {"prefix_base64", In::kQuery, "string", kSameForBytes},
-    {"after", In::kQuery, "string",
+    {"prefix", ParameterIn::kQuery, "string",
+     "Watch only keys with this prefix. Default: all keys."},
+    {"prefix_base64", ParameterIn::kQuery, "string", kSameForBytes},
+    {"after", ParameterIn::kQuery, "string",
      "Resume after the event with this cursor. If all watched keys are in one Raft group, a "
      "revision works too. Default: start now."},
-    {"format", In::kQuery, "string",
+    {"format", ParameterIn::kQuery, "string",
      "'lines' for JSON lines (default), or 'events' for server-sent events."},
     kKeyspace,
-    {"Accept", In::kHeader, "string", "text/event-stream is the same as format=events."},
-    {"Last-Event-ID", In::kHeader, "string",
+    {"Accept", ParameterIn::kHeader, "string", "text/event-stream is the same as format=events."},
+    {"Last-Event-ID", ParameterIn::kHeader, "string",
      "The same as the parameter 'after'. Browsers send it when they reconnect."}};
 constexpr Parameter kTxn[] = {kFence, kFenceDomain, kKeyspace, kKeyParameter, kTimeoutParameter};
 constexpr Parameter kCommands[] = {kConsistency, kBound, kKeyspace, kKeyParameter,
@@ -318,7 +320,7 @@ constexpr std::string_view kTxnMore =
     R"("value":"1","value_base64":"AP8=","exists":true,"is":"="}]})";
 
 constexpr KvRoute kKvRoutes[] = {
-    declared<kv::Put>(&KvRows::put),
+    declared<kv::Put>(&KeyHandlers::put),
     {{.method = Method::kGet,
       .pattern = "/v1/kv/{key...}",
       .group = kKvGroup,
@@ -330,7 +332,7 @@ constexpr KvRoute kKvRoutes[] = {
       .answer_example = kItem,
       .answers_raw = true,
       .answer_more = kItemMore},
-     &KvRows::get},
+     &KeyHandlers::get},
     declared<kv::Delete>(),
     declared<kv::Touch>(),
     declared<kv::Increment>(),
@@ -348,24 +350,24 @@ constexpr KvRoute kKvRoutes[] = {
       "operation fails, it returns its error, and the others still take effect. If it violates a "
       "quota, a unique index or a size limit, the whole transaction is rolled back. The fence can "
       "also be given in the body: \"fence\":{\"lock\":\"seats\",\"token\":7}.",
-      kTxn, Body::kJson,
+      kTxn, BodyKind::kJson,
       R"({"compare":[{"key":"{u7}:seat","exists":false}],)"
       R"("then":[{"op":"put","key":"{u7}:seat","value":"12A"},)"
       R"({"op":"increment","key":"{u7}:count","by":1}],)"
       R"("else":[{"op":"get","key":"{u7}:seat"}]})",
       R"({"held":true,"revision":9,"answers":[{"version":1,"revision":8,"bytes":3},)"
       R"({"value":1,"version":1,"revision":9}]})",
-      Access::kKnown, kTxnMore},
-     &KvRows::txn},
+      RouteAccess::kKnown, kTxnMore},
+     &KeyHandlers::txn},
     {streaming({Method::kGet, "/v1/kv:watch", kKvGroup,
                 "Stream changes as JSON lines or server-sent events. Each change is sent once, in "
                 "order within its group, with the previous value. Every event has a cursor, from "
                 "which you can resume on any node. If the cursor is older than the history, the "
                 "error is precondition_failed, with details.compacted.",
-                kWatch, Body::kNone, "",
+                kWatch, BodyKind::kNone, "",
                 R"({"type":"put","key":"a","value":"2","version":2,"previous":"1","revision":8,)"
                 R"("group":3,"cursor":"3:8"})"}),
-     &KvRows::watch},
+     &KeyHandlers::watch},
     declared<kv::Scan, &kv::Api::scan>(),
     {{.method = Method::kPost,
       .pattern = "/v1/kv:commands",
@@ -375,11 +377,11 @@ constexpr KvRoute kKvRoutes[] = {
                  "has one reply for each. Commands on the same key run in order. Resend any "
                  "command whose reply is the error NOTRUN.",
       .parameters = kCommands,
-      .body = Body::kRaw,
+      .body = BodyKind::kRaw,
       .body_example = "*2\r\n$4\r\nTYPE\r\n$1\r\na\r\n",
       .answers_raw = true,
       .destroys = true},
-     &KvRows::commands},
+     &KeyHandlers::commands},
     declared<kv::Find, &kv::Api::find>(),
     declared<kv::Indexes, &kv::Api::indexes>(),
     declared<kv::CreateIndex, &kv::Api::create_index>(),
@@ -393,10 +395,10 @@ constexpr KvRoute kKvRoutes[] = {
 // A route with its documentation. The route's handler must keep this struct alive, because the
 // views in `text` point into `parameters` and `texts`.
 struct BoundRoute {
-  std::shared_ptr<KvRows> rows;
+  std::shared_ptr<KeyHandlers> rows;
   kv::Keyspaces& keyspaces;
   KvRun run;
-  RouteText text;
+  RouteDoc text;
   std::vector<Parameter> parameters = {};
   std::deque<std::string> texts = {};
 };
@@ -405,11 +407,11 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
   for (const verb::FieldInfo& field : fields) {
     if (field.name == "value") {
       const std::string_view quoted = field.rule->example;
-      route.text.body = Body::kRaw;
+      route.text.body = BodyKind::kRaw;
       route.text.body_example = quoted.substr(1, quoted.size() - 2);
       continue;
     }
-    const In in = field.name == "key" ? In::kPath : In::kQuery;
+    const ParameterIn in = field.name == "key" ? ParameterIn::kPath : ParameterIn::kQuery;
     std::string_view type = "string";
     if (field.type == verb::FieldType::kNumber) {
       type = "integer";
@@ -420,7 +422,7 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
     if (field.name == "if_present") {  // a conditional write also takes the ETag headers
       route.parameters.insert(route.parameters.end(), {kIfMatch, kIfNoneMatch});
     }
-    if (in == In::kQuery && kv::takes_bytes(field.name)) {
+    if (in == ParameterIn::kQuery && kv::takes_bytes(field.name)) {
       route.parameters.push_back(
           {route.texts.emplace_back(field.name).append("_base64"), in, type, kSameForBytes});
     }
@@ -428,7 +430,7 @@ void describe_query(const std::vector<verb::FieldInfo>& fields, BoundRoute& rout
 }
 
 // Documents a JSON request body. It generates a short example with the fields that declare an
-// example value, and a second object that completes the OpenAPI schema (RouteText::body_more).
+// example value, and a second object that completes the OpenAPI schema (RouteDoc::body_more).
 void describe_body(const std::vector<verb::FieldInfo>& fields, BoundRoute& route) {
   std::string& example_text = route.texts.emplace_back();
   std::string& more_text = route.texts.emplace_back();
@@ -447,7 +449,7 @@ void describe_body(const std::vector<verb::FieldInfo>& fields, BoundRoute& route
   }
   example.end_object();
   more.end_object();
-  route.text.body = Body::kJson;
+  route.text.body = BodyKind::kJson;
   route.text.body_example = example_text;
   route.text.body_more = more_text;
 }
@@ -488,8 +490,8 @@ void describe_route(const verb::VerbInfo& info, BoundRoute& route) {
 // Rejects a request body if the route takes none. Ignoring the body would hide mistakes: an
 // increment with the body {"by":5} would add 1. An empty JSON object is allowed, because some
 // clients always send one.
-Status check_no_body(const Request& request, const RouteText& text) {
-  if (text.body != Body::kNone || request.method == Method::kGet || request.body.empty()) {
+Status check_no_body(const Request& request, const RouteDoc& text) {
+  if (text.body != BodyKind::kNone || request.method == Method::kGet || request.body.empty()) {
     return Status::success();
   }
   const Result<boost::json::object> body = parse_object(request.body);
@@ -528,8 +530,8 @@ Status serve(const std::shared_ptr<BoundRoute>& route, const Request& request,
 
 }  // namespace
 
-void bind_kv(const KvParts& parts, Router& router) {
-  const auto rows = std::make_shared<KvRows>(parts);
+void bind_kv(const KvDependencies& parts, Router& router) {
+  const auto rows = std::make_shared<KeyHandlers>(parts);
   for (const KvRoute& row : kKvRoutes) {
     const auto route =
         std::make_shared<BoundRoute>(BoundRoute{rows, parts.keyspaces, row.run, row.text});
@@ -590,7 +592,7 @@ Response value_response(const Request& request, const kv::Item& item, bool meta,
   } else if (is_json) {
     JsonWriter json(response.body);
     json.begin_object();
-    write_fields(kv::ShownItem::of(request.parameter("key"), item, !meta), now, json);
+    write_fields(kv::ResponseItem::of(request.parameter("key"), item, !meta), now, json);
     json.end_object();
     response.body += '\n';
   } else {
@@ -618,9 +620,9 @@ void add_item_headers(const kv::Item& item, Response& response) {
   }
 }
 
-Status KvRows::get(const Asked& asked, const Responder& responder) {
+Status KeyHandlers::get(const KeyspaceRequest& asked, const Responder& responder) {
   const Request& request = asked.request;
-  Reading read;
+  FirstError read;
   const kv::ReadOptions options = read(read_key_options(request));
   const bool meta = read(read_flag(request, "meta"));
   if (const auto limit = request.query_value("limit"); limit.has_value()) {
@@ -637,31 +639,32 @@ Status KvRows::get(const Asked& asked, const Responder& responder) {
     get_any(get, options, responder);
     return Status::success();
   }
-  api_.get(
-      get, options,
-      [this, responder, get, options](const Result<kv::Found>& found, const state::Origin& origin) {
-        if (found.status().reason() == Reason::kWrongType) {
-          get_any(get, options, responder);
-        } else {
-          send_item(get, responder, found.status(), found.ok() ? found->item : kv::Item(), origin);
-        }
-      });
+  api_.get(get, options,
+           [this, responder, get, options](const Result<kv::GetResult>& found,
+                                           const state::AnswerOrigin& origin) {
+             if (found.status().reason() == Reason::kWrongType) {
+               get_any(get, options, responder);
+             } else {
+               send_item(get, responder, found.status(), found.ok() ? found->item : kv::Item(),
+                         origin);
+             }
+           });
   return Status::success();
 }
 
 // Reads the key with a GetMany query, because a Get fails with wrong_type on a collection.
-void KvRows::get_any(const kv::Get& get, const kv::ReadOptions& options,
-                     const Responder& responder) {
-  api_.get_many(
-      {.keyspace = get.keyspace, .keys = {get.key}}, options,
-      [this, responder, get](const Result<kv::Items>& items, const state::Origin& origin) {
-        send_item(get, responder, items.status(), items.ok() ? items->items.front() : kv::Item(),
-                  origin);
-      });
+void KeyHandlers::get_any(const kv::Get& get, const kv::ReadOptions& options,
+                          const Responder& responder) {
+  api_.get_many({.keyspace = get.keyspace, .keys = {get.key}}, options,
+                [this, responder, get](const Result<kv::GetManyResult>& items,
+                                       const state::AnswerOrigin& origin) {
+                  send_item(get, responder, items.status(),
+                            items.ok() ? items->items.front() : kv::Item(), origin);
+                });
 }
 
-void KvRows::send_item(const kv::Get& get, const Responder& responder, Status status,
-                       const kv::Item& item, const state::Origin& origin) {
+void KeyHandlers::send_item(const kv::Get& get, const Responder& responder, Status status,
+                            const kv::Item& item, const state::AnswerOrigin& origin) {
   const Request& request = responder.request();
   if (status.ok() && !item.found()) {
     status = Status(Reason::kNoSuchKey);
@@ -685,13 +688,13 @@ namespace {
 
 kv::Compare read_compare(verb::FieldSource& source) {
   using Relation = kv::Compare::Relation;
-  using What = kv::Compare::What;
+  using Property = kv::Compare::Property;
   // The operators of a comparison, in the order of the enum kv::Compare::Relation.
   constexpr std::array<std::string_view, 4> kRelations = {"=", "!=", "<", ">"};
   kv::Compare compare{.key = source.text({.name = "key", .is_required = true}).value_or("")};
   size_t given = 0;
-  for (const What what : {What::kVersion, What::kCreated, What::kModified}) {
-    if (const auto number = source.number({verb::kNamesOf<What>[static_cast<size_t>(what)]})) {
+  for (const Property what : {Property::kVersion, Property::kCreated, Property::kModified}) {
+    if (const auto number = source.number({verb::kNamesOf<Property>[static_cast<size_t>(what)]})) {
       ++given;
       compare.what = what;
       compare.number = *number;
@@ -699,7 +702,7 @@ kv::Compare read_compare(verb::FieldSource& source) {
   }
   if (const auto value = source.text({"value"})) {
     ++given;
-    compare.what = What::kValue;
+    compare.what = Property::kValue;
     compare.value = *value;
   }
   const auto exists = source.flag({"exists"});
@@ -722,14 +725,14 @@ kv::Compare read_compare(verb::FieldSource& source) {
 // Reads one operation of a transaction from `form` into `op`. `name`, such as "put", selects the
 // type of the operation. Returns false if the name is unknown.
 template <class... V>
-bool read_op(std::string_view name, kv::Form& form, std::variant<V...>& op) {
+bool read_op(std::string_view name, kv::RequestBuilder& form, std::variant<V...>& op) {
   return ((name == V::kVerb.name && (op = form.read<V>(), true)) || ...);
 }
 
-void read_ops(KvBody& body, std::string_view list, kv::Texts& texts, kv::Txn& txn) {
+void read_ops(KvBody& body, std::string_view list, kv::StringArena& texts, kv::Txn& txn) {
   std::vector<kv::Txn::Op>& ops = list == "then" ? txn.then : txn.otherwise;
   body.list({list}, [&](verb::FieldSource& item) {
-    kv::Form form(item, txn.keyspace, texts);
+    kv::RequestBuilder form(item, txn.keyspace, texts);
     if (!read_op(item.text({"op"}).value_or(""), form, ops.emplace_back())) {
       // Record the error in `body`. item.finish() would hide it behind an "unknown field" error,
       // because the operation's other fields have not been read.
@@ -738,7 +741,7 @@ void read_ops(KvBody& body, std::string_view list, kv::Texts& texts, kv::Txn& tx
   });
 }
 
-Status read_fence_field(const json::value& value, kv::Texts& texts, verb::Fence& fence) {
+Status read_fence_field(const json::value& value, kv::StringArena& texts, verb::Fence& fence) {
   if (!value.is_object() || !fence.none()) {
     return wrong("'fence' must be an object, and must be given only once");
   }
@@ -765,15 +768,15 @@ struct OpAnswerWriter {
     }
     out.field("message", std::string_view(refusal.message())).end_object();
   }
-  void operator()(const kv::Found& found) {
-    write_fields(kv::ShownItem::of({}, found.item, true), now, out);
+  void operator()(const kv::GetResult& found) {
+    write_fields(kv::ResponseItem::of({}, found.item, true), now, out);
   }
-  void operator()(const kv::Written& written) {
+  void operator()(const kv::PutResult& written) {
     write_fields(kv::PutResponse::of(written, {}), now, out);
     // The operation may have been an append or set_range, whose client needs the new size.
     out.field("bytes", written.value_bytes);
   }
-  void operator()(const kv::Removed& removed) {
+  void operator()(const kv::DeleteResult& removed) {
     write_fields(kv::DeleteResponse::of(removed, {}), now, out);
   }
   void operator()(const auto& answer) { write_fields(answer, now, out); }
@@ -781,12 +784,12 @@ struct OpAnswerWriter {
 
 }  // namespace
 
-Status KvRows::txn(const Asked& asked, const Responder& responder) {
-  Reading read;
+Status KeyHandlers::txn(const KeyspaceRequest& asked, const Responder& responder) {
+  FirstError read;
   kv::WriteOptions options = read(read_write_options(asked.request));
   const json::object object = read(parse_object(asked.request.body));
   RETURN_IF_ERROR(read.status());
-  kv::Texts texts;
+  kv::StringArena texts;
   KvBody body(object, texts);
   kv::Txn txn{.keyspace = asked.keyspace};
   body.list({"compare"},
@@ -797,17 +800,18 @@ Status KvRows::txn(const Asked& asked, const Responder& responder) {
     body.note(read_fence_field(*fence, texts, options.fence));
   }
   RETURN_IF_ERROR(body.finish());
-  api_.txn(txn, options,
-           answer<kv::TxnDone>(responder, [](const kv::TxnDone& done, JsonWriter& out, Stamp now) {
-             out.field("held", done.held).field("revision", done.revision.value());
-             out.key("answers").begin_array();
-             for (const kv::OpAnswer& each : done.answers) {
-               out.begin_object();
-               std::visit(OpAnswerWriter{out, now}, each);
-               out.end_object();
-             }
-             out.end_array();
-           }));
+  api_.txn(
+      txn, options,
+      answer<kv::TxnResult>(responder, [](const kv::TxnResult& done, JsonWriter& out, Stamp now) {
+        out.field("held", done.held).field("revision", done.revision.value());
+        out.key("answers").begin_array();
+        for (const kv::OpAnswer& each : done.answers) {
+          out.begin_object();
+          std::visit(OpAnswerWriter{out, now}, each);
+          out.end_object();
+        }
+        out.end_array();
+      }));
   return Status::success();
 }
 
@@ -819,7 +823,7 @@ namespace {
 // which runs its commands group by group, and stops once the replies have reached this size.
 constexpr uint64_t kRepliesBytes = 1 << 20;
 
-kv::Run run_in(kv::KeyspaceId keyspace, std::string_view commands) {
+kv::RedisBatch run_in(kv::KeyspaceId keyspace, std::string_view commands) {
   return {
       .keyspace = kv::parent_keyspace(keyspace), .db = kv::db_of(keyspace), .commands = commands};
 }
@@ -828,12 +832,12 @@ kv::Run run_in(kv::KeyspaceId keyspace, std::string_view commands) {
 // are sent as a query, which is cheap but must finish quickly. If the query ends without any reply,
 // they are resent for speculative execution on the leader, like a script. There, a command may take
 // long, because it can yield to the event loop.
-void read_by_commands(kv::Api& api, GroupId group, const kv::Run& run,
-                      const kv::ReadOptions& options, verb::DoneOf<kv::Run> done) {
+void read_by_commands(kv::Api& api, GroupId group, const kv::RedisBatch& run,
+                      const kv::ReadOptions& options, verb::DoneOf<kv::RedisBatch> done) {
   api.run_query(group, run, options,
                 [&api, group, speculative = run, commands = std::string(run.commands),
                  user = std::string(run.user), timeout = options.timeout, done = std::move(done)](
-                    const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
+                    const Result<kv::BatchResult>& ran, const state::AnswerOrigin& origin) mutable {
                   if (!ran.ok() || !ran->sizes.empty()) {
                     return done(ran, origin);
                   }
@@ -866,34 +870,34 @@ void write_element(redis::Type type, const kv::Strings& element, JsonWriter& jso
   json.end_object();
 }
 
-struct Browsing {
+struct BrowseRequest {
   kv::Api& api;
   const env::Clock& clock;
   Responder responder;
   kv::KeyspaceId keyspace;
   kv::ReadOptions options;
   kv::Item item;
-  kv::Paging paging;
+  kv::ElementCursor paging;
   CallerRef caller;  // keeps options.caller alive
 
   void ask() const {
     const kv::Strings words = paging.command();
     std::string command;
     redis::append_command(std::vector<std::string_view>(words.begin(), words.end()), command);
-    kv::Run run = run_in(keyspace, command);
+    kv::RedisBatch run = run_in(keyspace, command);
     run.user = caller == nullptr ? std::string_view() : caller->name();
-    read_by_commands(
-        api, api.group_of(keyspace, paging.key), run, options,
-        [self = *this](const Result<kv::Ran>& ran, const state::Origin& origin) mutable {
-          if (ran.ok()) {
-            self.handle_replies(ran->replies, origin);
-          } else {
-            fail_from(self.responder, ran.status(), origin);
-          }
-        });
+    read_by_commands(api, api.group_of(keyspace, paging.key), run, options,
+                     [self = *this](const Result<kv::BatchResult>& ran,
+                                    const state::AnswerOrigin& origin) mutable {
+                       if (ran.ok()) {
+                         self.handle_replies(ran->replies, origin);
+                       } else {
+                         fail_from(self.responder, ran.status(), origin);
+                       }
+                     });
   }
 
-  void handle_replies(std::string_view bytes, const state::Origin& origin) {
+  void handle_replies(std::string_view bytes, const state::AnswerOrigin& origin) {
     kv::ReplyTree reply;
     const bool is_whole = kv::take_reply(bytes, reply);
     if (reply.is_too_large() && paging.limit > 1) {
@@ -909,7 +913,7 @@ struct Browsing {
     Response response;
     JsonWriter json(response.body);
     json.begin_object();
-    write_fields(kv::ShownItem::of(paging.key, item, false), clock.wall(), json);
+    write_fields(kv::ResponseItem::of(paging.key, item, false), clock.wall(), json);
     json.key("elements").begin_array();
     for (const kv::Strings& element : elements) {
       write_element(item.type, element, json);
@@ -946,7 +950,7 @@ bool is_for_copying(redis::Arguments words) {
 }
 
 bool take_words(std::string_view& body, std::vector<std::string_view>& words) {
-  redis::Part part;
+  redis::ReplyElement part;
   if (!take_part(body, part) || part.kind != '*' || part.number == 0) {
     return false;
   }
@@ -962,19 +966,19 @@ bool take_words(std::string_view& body, std::vector<std::string_view>& words) {
 
 // Serves one request to /v1/kv:commands. Splits the commands into one batch per Raft group, runs
 // the batches sequentially, and returns the replies in the order of the request.
-class Commanding : public std::enable_shared_from_this<Commanding> {
+class CommandsRequest : public std::enable_shared_from_this<CommandsRequest> {
  public:
-  Commanding(kv::Api& api, Responder responder, const Asked& asked,
-             std::shared_ptr<PendingRuns> all_pending)
+  CommandsRequest(kv::Api& api, Responder responder, const KeyspaceRequest& asked,
+                  std::shared_ptr<PendingRuns> all_pending)
       : api_(api),
         responder_(std::move(responder)),
         keyspace_(asked.keyspace),
         all_pending_(std::move(all_pending)),
         pending_(all_pending_->insert(all_pending_->end(), {asked.request})) {}
-  ~Commanding() { all_pending_->erase(pending_); }
+  ~CommandsRequest() { all_pending_->erase(pending_); }
 
   Status start(const Request& request) {
-    Reading read;
+    FirstError read;
     reading_ = read(read_read_options(request));
     writing_ = read(read_write_options(request));
     RETURN_IF_ERROR(read.status());
@@ -991,12 +995,12 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
   }
 
  private:
-  struct Share {
+  struct GroupBatch {
     std::string commands;
     std::vector<size_t> places;  // for each command, its index in replies_
     bool is_speculative = false;
   };
-  struct Replied {
+  struct ReplyProgress {
     size_t groups_left = 0;
     std::string bytes = {};
   };
@@ -1029,7 +1033,7 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     }
     const bool is_for_all = uses.empty() && command->may_change();
     const Caller* const caller = writing_.caller;
-    const Caller::Place place{static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()};
+    const Caller::AccessScope place{static_cast<uint8_t>(state::ServiceId::kKv), keyspace_.value()};
     if (is_for_all && caller != nullptr && !caller->may(rights::kAdmin, place, "")) {
       return verb::not_permitted(*caller, is_setting ? "config set" : command->name, "");
     }
@@ -1043,7 +1047,7 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
       groups = std::vector{api_.group_of(keyspace_, uses.empty() ? "" : uses[0].key)};
     }
     for (const GroupId group : groups) {
-      Share& share = shares_[group];
+      GroupBatch& share = shares_[group];
       redis::append_command(words, share.commands);
       share.places.push_back(replies_.size());
       share.is_speculative = share.is_speculative || (command->flags & redis::kSpeculative) != 0;
@@ -1058,7 +1062,7 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
       return respond();
     }
     const auto& [group, share] = *shares_.begin();
-    kv::Run run = run_in(keyspace_, share.commands);
+    kv::RedisBatch run = run_in(keyspace_, share.commands);
     run.is_speculative = share.is_speculative && changes_;
     run.level = api_.proposer().active_level();
     pending_->group = group;
@@ -1073,8 +1077,8 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     } else {
       run.user = request.caller->name();
     }
-    auto done = [self = shared_from_this()](const Result<kv::Ran>& ran,
-                                            const state::Origin& origin) {
+    auto done = [self = shared_from_this()](const Result<kv::BatchResult>& ran,
+                                            const state::AnswerOrigin& origin) {
       self->handle_replies(ran, origin);
     };
     if (changes_) {
@@ -1084,7 +1088,7 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     }
   }
 
-  void handle_replies(const Result<kv::Ran>& ran, const state::Origin& origin) {
+  void handle_replies(const Result<kv::BatchResult>& ran, const state::AnswerOrigin& origin) {
     pending_->commands = {};
     if (!ran.ok()) {
       const bool is_partly_done = changes_ && bytes_ > 0;
@@ -1096,7 +1100,7 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
     const auto share = shares_.extract(shares_.begin());
     std::string_view rest = ran->replies;
     for (size_t at = 0; at < ran->sizes.size(); ++at) {
-      Replied& reply = replies_[share.mapped().places[at]];
+      ReplyProgress& reply = replies_[share.mapped().places[at]];
       --reply.groups_left;
       if (!reply.bytes.starts_with('-')) {
         reply.bytes = rest.substr(0, ran->sizes[at]);
@@ -1110,7 +1114,7 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
   void respond() const {
     Response response;
     response.content_type = "application/octet-stream";
-    for (const Replied& reply : replies_) {
+    for (const ReplyProgress& reply : replies_) {
       response.body += reply.groups_left == 0 ? reply.bytes : "-NOTRUN send it again\r\n";
     }
     responder_.send(std::move(response));
@@ -1123,36 +1127,38 @@ class Commanding : public std::enable_shared_from_this<Commanding> {
   const PendingRuns::iterator pending_;
   kv::ReadOptions reading_;
   kv::WriteOptions writing_;
-  std::map<GroupId, Share> shares_;  // the commands of the groups that have not run yet
-  std::vector<Replied> replies_;
+  std::map<GroupId, GroupBatch> shares_;  // the commands of the groups that have not run yet
+  std::vector<ReplyProgress> replies_;
   bool changes_ = false;
   size_t bytes_ = 0;  // the total size of the replies so far
 };
 
 }  // namespace
 
-Status KvRows::commands(const Asked& asked, const Responder& responder) {
-  return std::make_shared<Commanding>(api_, responder, asked, pending_)->start(asked.request);
+Status KeyHandlers::commands(const KeyspaceRequest& asked, const Responder& responder) {
+  return std::make_shared<CommandsRequest>(api_, responder, asked, pending_)->start(asked.request);
 }
 
-Status KvRows::browse(const Asked& asked, const kv::Item& item, const Responder& responder) {
+Status KeyHandlers::browse(const KeyspaceRequest& asked, const kv::Item& item,
+                           const Responder& responder) {
   constexpr uint64_t kElementsMax = 1'000;
   const Request& request = asked.request;
-  Reading read;
+  FirstError read;
   const kv::ReadOptions options = read(read_key_options(request));
   const uint64_t limit = read(parse_number(request.query_value("limit").value_or("100"), "limit"));
   RETURN_IF_ERROR(read.status());
   const uint64_t fitting = 1 + kRepliesBytes / (1 + item.value_bytes / (1 + item.count));
-  const kv::Paging paging{item.type, request.parameter("key"),
-                          std::string(request.query_value("cursor").value_or("")),
-                          std::min({limit, fitting, kElementsMax})};
+  const kv::ElementCursor paging{item.type, request.parameter("key"),
+                                 std::string(request.query_value("cursor").value_or("")),
+                                 std::min({limit, fitting, kElementsMax})};
   if (limit == 0 || !paging.has_valid_cursor()) {
     return Status(Code::kInvalidArgument,
                   limit == 0
                       ? "'limit' must be at least 1"
                       : "'cursor' must be the value of 'next' from an earlier page of this key");
   }
-  Browsing{api_, clock_, responder, asked.keyspace, options, item, paging, request.caller}.ask();
+  BrowseRequest{api_, clock_, responder, asked.keyspace, options, item, paging, request.caller}
+      .ask();
   return Status::success();
 }
 

@@ -30,7 +30,7 @@ struct PendingRun {
 using PendingRuns = std::list<PendingRun>;
 
 // The objects that the routes use. They must outlive the router.
-struct KvParts {
+struct KvDependencies {
   kv::Api& api;
   kv::Keyspaces& keyspaces;
   const env::Clock& clock;
@@ -39,7 +39,7 @@ struct KvParts {
   std::shared_ptr<PendingRuns> pending = std::make_shared<PendingRuns>();
 };
 
-void bind_kv(const KvParts& parts, Router& router);
+void bind_kv(const KvDependencies& parts, Router& router);
 
 // Adds /v1/keyspaces and /v1/keyspaces/{name}. The arguments must outlive the router.
 void bind_keyspaces(kv::Keyspaces& keyspaces, kv::Api& api, Router& router);

@@ -34,7 +34,7 @@ std::optional<T> value_for(verb::FieldSource& source, const Result<T>& result) {
 
 // Decodes the field "NAME_base64", which a client gives instead of NAME.
 Result<std::string_view> decode_field(std::string_view name, bool has_text, std::string_view coded,
-                                      kv::Texts& texts) {
+                                      kv::StringArena& texts) {
   const std::string coded_name = std::string(name).append(kCoded);
   if (has_text) {
     return wrong("give '" + std::string(name) + "' or '" + coded_name + "', not both");
@@ -230,7 +230,7 @@ Status KvBody::finish() {
 // ---- options and headers ------------------------------------------------------------------------
 
 Result<kv::WriteOptions> read_write_options(const Request& request) {
-  Reading read;
+  FirstError read;
   const CallOptions call = read(read_call_options(request));
   const verb::Fence fence = read(read_fence(request));
   RETURN_IF_ERROR(read.status());
@@ -239,7 +239,7 @@ Result<kv::WriteOptions> read_write_options(const Request& request) {
 }
 
 Result<kv::ReadOptions> read_read_options(const Request& request) {
-  Reading read;
+  FirstError read;
   const CallOptions call = read(read_call_options(request));
   const state::ReadMode mode = read(read_mode(request));
   RETURN_IF_ERROR(read.status());

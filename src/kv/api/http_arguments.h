@@ -22,7 +22,7 @@ namespace quorate::http {
 // the value is the body, and all other fields are in the query string.
 class KvQuery final : public verb::FieldSource {
  public:
-  KvQuery(const Request& request, kv::Texts& texts) : request_(request), texts_(texts) {}
+  KvQuery(const Request& request, kv::StringArena& texts) : request_(request), texts_(texts) {}
 
   std::optional<std::string_view> text(const verb::Field& field) override;
   std::optional<uint64_t> number(const verb::Field& field) override;
@@ -35,7 +35,7 @@ class KvQuery final : public verb::FieldSource {
 
  private:
   const Request& request_;
-  kv::Texts& texts_;
+  kv::StringArena& texts_;
 };
 
 // KvBody: reads the fields of a key-value request from a JSON object, which must outlive the parsed
@@ -45,7 +45,7 @@ class KvQuery final : public verb::FieldSource {
 class KvBody final : public verb::FieldSource {
  public:
   // `json` is the text of the object. Only the fields of kv::takes_scalar() need it.
-  KvBody(const boost::json::object& object, kv::Texts& texts, std::string_view json = {})
+  KvBody(const boost::json::object& object, kv::StringArena& texts, std::string_view json = {})
       : object_(object), texts_(texts), json_(json) {}
 
   std::optional<std::string_view> text(const verb::Field& field) override;
@@ -66,7 +66,7 @@ class KvBody final : public verb::FieldSource {
                                                           std::string_view name);
 
   const boost::json::object& object_;
-  kv::Texts& texts_;
+  kv::StringArena& texts_;
   const std::string_view json_;
   // Set if this object reads one item of a list. list_ is then the name of that list.
   const boost::json::value* item_ = nullptr;

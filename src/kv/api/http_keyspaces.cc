@@ -13,18 +13,18 @@ namespace quorate::http {
 
 namespace {
 
-struct Rows {
+struct KeyspaceHandlers {
   kv::Keyspaces& keyspaces;
   kv::Api& api;
 };
 
 // ---- answers -----------------------------------------------------------------------------------
 
-std::string_view stage_name(kv::KeyspaceSettings::Stage stage) {
+std::string_view stage_name(kv::KeyspaceSettings::LifecycleStage stage) {
   switch (stage) {
-    case kv::KeyspaceSettings::Stage::kSettling: return "settling";
-    case kv::KeyspaceSettings::Stage::kReady: return "ready";
-    case kv::KeyspaceSettings::Stage::kDropping: return "dropping";
+    case kv::KeyspaceSettings::LifecycleStage::kSettling: return "settling";
+    case kv::KeyspaceSettings::LifecycleStage::kReady: return "ready";
+    case kv::KeyspaceSettings::LifecycleStage::kDropping: return "dropping";
   }
   return "ready";
 }
@@ -79,18 +79,18 @@ Status read_wish(const boost::json::object& body, std::string_view name,
   return Status::success();
 }
 
-Status read_wishes(const boost::json::object& body, kv::Keyspaces::Wishes& wishes) {
+Status read_wishes(const boost::json::object& body, kv::Keyspaces::SettingsUpdate& wishes) {
   RETURN_IF_ERROR(read_wish(body, "keys_max", wishes.keys_max));
   RETURN_IF_ERROR(read_wish(body, "bytes_max", wishes.bytes_max));
   return read_wish(body, "compress_above", wishes.compress_above);
 }
 
-Status create(const Rows& rows, const Request& request, const Responder& responder) {
-  Reading read;
+Status create(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
+  FirstError read;
   const kv::WriteOptions options = read(read_write_options(request));
   const boost::json::object body =
       read(read_body(request, {"name", "partitions", "keys_max", "bytes_max", "compress_above"}));
-  kv::Keyspaces::Creation creation;
+  kv::Keyspaces::CreateRequest creation;
   creation.name = read(text_field(body, "name")).value_or("");
   const uint64_t partitions = read(number_field(body, "partitions")).value_or(1);
   RETURN_IF_ERROR(read.status());
@@ -104,17 +104,17 @@ Status create(const Rows& rows, const Request& request, const Responder& respond
   return Status::success();
 }
 
-Status change(const Rows& rows, const Request& request, const Responder& responder) {
+Status change(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
   const Result<boost::json::object> body =
       read_body(request, {"keys_max", "bytes_max", "compress_above"});
   RETURN_IF_ERROR(body);
-  kv::Keyspaces::Wishes wishes;
+  kv::Keyspaces::SettingsUpdate wishes;
   RETURN_IF_ERROR(read_wishes(*body, wishes));
   rows.keyspaces.change(request.parameter("name"), wishes, answer_changed(responder));
   return Status::success();
 }
 
-Status drop(const Rows& rows, const Request& request, const Responder& responder) {
+Status drop(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
   rows.keyspaces.drop(request.parameter("name"),
                       [responder](const Status& status, const kv::Keyspace&) {
                         if (status.ok()) {
@@ -126,37 +126,37 @@ Status drop(const Rows& rows, const Request& request, const Responder& responder
   return Status::success();
 }
 
-Status describe(const Rows& rows, const Request& request, const Responder& responder) {
+Status describe(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
   const Result<kv::ReadOptions> options = read_read_options(request);
   RETURN_IF_ERROR(options);
-  rows.keyspaces.find(
-      request.parameter("name"), [&api = rows.api, options = *options, responder](
-                                     const Status& status, const kv::Keyspace& keyspace) {
-        if (!status.ok()) {
-          responder.fail(status);
-          return;
-        }
-        api.define(kv::parent_keyspace(keyspace.id), keyspace.partitions);
-        api.stats({.keyspace = keyspace.id}, options,
-                  [keyspace, responder](const Result<kv::Usage>& usage, const state::Origin&) {
-                    if (!usage.ok()) {
-                      responder.fail(usage.status());
-                      return;
-                    }
-                    send_object(responder, [&](JsonWriter& json) {
-                      write_keyspace(keyspace, json);
-                      json.field("keys", usage->keys).field("bytes", usage->bytes);
-                      json.field("saved_bytes", usage->saved_bytes);
-                    });
-                  });
-      });
+  rows.keyspaces.find(request.parameter("name"), [&api = rows.api, options = *options, responder](
+                                                     const Status& status,
+                                                     const kv::Keyspace& keyspace) {
+    if (!status.ok()) {
+      responder.fail(status);
+      return;
+    }
+    api.define(kv::parent_keyspace(keyspace.id), keyspace.partitions);
+    api.stats({.keyspace = keyspace.id}, options,
+              [keyspace, responder](const Result<kv::Usage>& usage, const state::AnswerOrigin&) {
+                if (!usage.ok()) {
+                  responder.fail(usage.status());
+                  return;
+                }
+                send_object(responder, [&](JsonWriter& json) {
+                  write_keyspace(keyspace, json);
+                  json.field("keys", usage->keys).field("bytes", usage->bytes);
+                  json.field("saved_bytes", usage->saved_bytes);
+                });
+              });
+  });
   return Status::success();
 }
 
 // Assembles one page of the list of keyspaces. The Redis databases db1 to db15 are only listed if
 // they have keys, so their keys must be counted first. The response is sent when the last count has
 // arrived.
-struct Listing {
+struct KeyspaceListing {
   Responder responder;
   kv::Keyspaces::List page;
   std::string last;  // the last name that came from the catalogue
@@ -187,19 +187,20 @@ struct Listing {
 // whose names fall into this page. Their keys are counted with eventual consistency, so that
 // listing works even if data groups have no leader.
 void add_databases(kv::Api& api, const std::string& after,
-                   const std::shared_ptr<Listing>& listing) {
+                   const std::shared_ptr<KeyspaceListing>& listing) {
   const kv::ReadOptions options{.mode = {state::Consistency::kEventual, {}},
                                 .timeout = Duration::seconds(1)};
   for (redis::Db db = 1; db < redis::kDatabases; ++db) {
-    const kv::Keyspace keyspace{.name = kv::name_of_database(db),
-                                .id = kv::keyspace_of({}, db),
-                                .settings = {.stage = kv::KeyspaceSettings::Stage::kReady}};
+    const kv::Keyspace keyspace{
+        .name = kv::name_of_database(db),
+        .id = kv::keyspace_of({}, db),
+        .settings = {.stage = kv::KeyspaceSettings::LifecycleStage::kReady}};
     if (keyspace.name <= after || (listing->page.more && keyspace.name > listing->last)) {
       continue;
     }
     ++listing->counting;
     api.stats({.keyspace = keyspace.id}, options,
-              [listing, keyspace](const Result<kv::Usage>& usage, const state::Origin&) {
+              [listing, keyspace](const Result<kv::Usage>& usage, const state::AnswerOrigin&) {
                 if (usage.ok() && usage->keys > 0) {
                   listing->page.keyspaces.push_back(keyspace);
                 }
@@ -209,7 +210,7 @@ void add_databases(kv::Api& api, const std::string& after,
   listing->end_count();
 }
 
-Status list(const Rows& rows, const Request& request, const Responder& responder) {
+Status list(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
   const Result<uint64_t> limit =
       parse_number(request.query_value("limit").value_or("100"), "limit");
   RETURN_IF_ERROR(limit);
@@ -224,7 +225,8 @@ Status list(const Rows& rows, const Request& request, const Responder& responder
           return;
         }
         const std::string last = found.keyspaces.empty() ? after : found.keyspaces.back().name;
-        add_databases(api, after, std::make_shared<Listing>(Listing{responder, found, last}));
+        add_databases(api, after,
+                      std::make_shared<KeyspaceListing>(KeyspaceListing{responder, found, last}));
       },
       *mode);
   return Status::success();
@@ -232,24 +234,26 @@ Status list(const Rows& rows, const Request& request, const Responder& responder
 
 // ---- the table ---------------------------------------------------------------------------------
 
-constexpr Parameter kKeyspaceName[] = {{"name", In::kPath, "string", "The keyspace."}};
-constexpr Parameter kCreate[] = {{"Idempotency-Key", In::kHeader, "string",
+constexpr Parameter kKeyspaceName[] = {{"name", ParameterIn::kPath, "string", "The keyspace."}};
+constexpr Parameter kCreate[] = {{"Idempotency-Key", ParameterIn::kHeader, "string",
                                   "Makes retries safe: a request with the same key is executed "
                                   "once, and gets the same response."}};
 constexpr Parameter kList[] = {
-    {"after", In::kQuery, "string", "List only names that sort after this name."},
-    {"limit", In::kQuery, "integer", "Maximum number of results. Default: 100."},
-    {"consistency", In::kQuery, "string", "linearizable (default), follower, bounded, eventual."},
-    {"bound", In::kQuery, "string", "Maximum staleness for consistency=bounded, such as 100ms."}};
+    {"after", ParameterIn::kQuery, "string", "List only names that sort after this name."},
+    {"limit", ParameterIn::kQuery, "integer", "Maximum number of results. Default: 100."},
+    {"consistency", ParameterIn::kQuery, "string",
+     "linearizable (default), follower, bounded, eventual."},
+    {"bound", ParameterIn::kQuery, "string",
+     "Maximum staleness for consistency=bounded, such as 100ms."}};
 constexpr std::string_view kExample =
     R"({"name":"orders","id":3,"state":"ready","revision":1,"partitions":1,"keys_max":1000000,)"
     R"("bytes_max":null,"compress_above":1024})";
 
-constexpr RouteRow<const Rows> kKeyspaceRoutes[] = {
+constexpr RouteDefinition<const KeyspaceHandlers> kKeyspaceRoutes[] = {
     {{Method::kGet, "/v1/keyspaces", "Keys and values",
       "List all keyspaces, sorted by name. The list includes the default keyspace, and the Redis "
       "databases db1 to db15 if they have keys. Pass 'after' to get the next page.",
-      kList, Body::kNone, "", R"({"keyspaces":[]})"},
+      kList, BodyKind::kNone, "", R"({"keyspaces":[]})"},
      list},
     {{Method::kPost, "/v1/keyspaces", "Keys and values",
       "Create a keyspace. With one partition, all keys are in one group, so revisions are totally "
@@ -257,11 +261,11 @@ constexpr RouteRow<const Rows> kKeyspaceRoutes[] = {
       "is divided among the groups of the keyspace. Values of at least compress_above bytes "
       "(default: 1024) are compressed if that saves at least one eighth of their size. Set "
       "compress_above to null to turn compression off.",
-      kCreate, Body::kJson, R"({"name":"orders","partitions":1,"keys_max":1000000})", kExample,
-      Access::kAdmin, R"({"bytes_max":1073741824,"compress_above":null})"},
+      kCreate, BodyKind::kJson, R"({"name":"orders","partitions":1,"keys_max":1000000})", kExample,
+      RouteAccess::kAdmin, R"({"bytes_max":1073741824,"compress_above":null})"},
      create},
     {{Method::kGet, "/v1/keyspaces/{name}", "Keys and values", "Show a keyspace and its size.",
-      kKeyspaceName, Body::kNone, "",
+      kKeyspaceName, BodyKind::kNone, "",
       R"({"name":"orders","id":3,"state":"ready","revision":1,"partitions":1,"keys_max":1000000,)"
       R"("bytes_max":null,"compress_above":1024,"keys":12,"bytes":48000,"saved_bytes":21000})"},
      describe},
@@ -269,20 +273,21 @@ constexpr RouteRow<const Rows> kKeyspaceRoutes[] = {
       "Change the quotas or the compression threshold of a keyspace. An omitted setting is "
       "unchanged, and null removes a setting. Lowering a quota deletes nothing, and existing "
       "values are not recompressed.",
-      kKeyspaceName, Body::kJson, R"({"bytes_max":1073741824})", kExample, Access::kAdmin,
+      kKeyspaceName, BodyKind::kJson, R"({"bytes_max":1073741824})", kExample, RouteAccess::kAdmin,
       R"({"keys_max":null,"bytes_max":null,"compress_above":null})"},
      change},
     {{Method::kDelete, "/v1/keyspaces/{name}", "Keys and values",
       "Drop a keyspace. Writes are rejected immediately, and the keys are deleted in the "
       "background. The request is safe to retry if its outcome is unknown.",
-      kKeyspaceName, Body::kNone, "", "{}", Access::kAdmin},
+      kKeyspaceName, BodyKind::kNone, "", "{}", RouteAccess::kAdmin},
      drop},
 };
 
 }  // namespace
 
 void bind_keyspaces(kv::Keyspaces& keyspaces, kv::Api& api, Router& router) {
-  add_routes(kKeyspaceRoutes, std::make_shared<const Rows>(Rows{keyspaces, api}), router);
+  add_routes(kKeyspaceRoutes,
+             std::make_shared<const KeyspaceHandlers>(KeyspaceHandlers{keyspaces, api}), router);
 }
 
 }  // namespace quorate::http

@@ -28,11 +28,11 @@ class TwoGroups final : public state::NotifyingProposer {
       done(weather, {}, {});
       return;
     }
-    const state::Machines::Said said = machines_.apply(command, now);
+    const state::Machines::ApplyResult said = machines_.apply(command, now);
     done(said.status, said.answer, {command.group, machines_.index(), {}, NodeId(7)});
   }
   void query(const state::Query& query, state::Done done) override {
-    const state::Machines::Said said = machines_.query(query, now);
+    const state::Machines::ApplyResult said = machines_.query(query, now);
     last_mode = query.mode;
     done(said.status, said.answer, {query.group, machines_.index(), staleness, NodeId(7)});
   }
@@ -78,8 +78,8 @@ class KvOverHttp : public ::testing::Test {
   }
 
   TwoGroups groups_;
-  listener::StampClock clock_{groups_.now};
-  listener::HandTimer timer_;
+  listener::FakeClock clock_{groups_.now};
+  listener::ManualTimer timer_;
   kv::Api api_{groups_};
   kv::Keyspaces keyspaces_{api_, groups_};
   Router router_;

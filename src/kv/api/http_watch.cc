@@ -187,7 +187,7 @@ Result<std::string> read_prefix(const Request& request) {
 
 KeyWatches::KeyWatches(kv::Api& api, const env::Clock& clock, env::Timer& timer)
     : watches_(api, kWatchHeartbeatInterval),
-      timer_(watches_.loop(), clock, timer, listener::WaitTimer::Pace::kYielding) {}
+      timer_(watches_.loop(), clock, timer, listener::WaitTimer::PollMode::kYielding) {}
 
 Status KeyWatches::watch(kv::KeyspaceId keyspace, const Request& request,
                          const Responder& responder) {
@@ -196,8 +196,8 @@ Status KeyWatches::watch(kv::KeyspaceId keyspace, const Request& request,
   RETURN_IF_ERROR(events);
   RETURN_IF_ERROR(prefix);
   // A browser that reconnects sends the id of the last event that it saw.
-  Result<kv::Watches::Spec> spec = watches_.admit(request.caller.get(), keyspace, *prefix,
-                                                  argument(request, "after", "Last-Event-ID"));
+  Result<kv::Watches::WatchSpec> spec = watches_.admit(request.caller.get(), keyspace, *prefix,
+                                                       argument(request, "after", "Last-Event-ID"));
   if (spec.status().code() == Code::kPreconditionFailed) {
     responder.fail(spec.status(), kCompacted);
     return Status::success();

@@ -11,11 +11,11 @@ namespace json = boost::json;
 
 class WatchOverHttp : public KvOverHttp {
  protected:
-  std::shared_ptr<CaughtExchange> watch(std::string query, TestHeaders headers = {}) {
+  std::shared_ptr<RecordingExchange> watch(std::string query, TestHeaders headers = {}) {
     return begin(router_, Method::kGet, "/v1/kv:watch" + query, "", std::move(headers));
   }
   // Returns the stream's new output. This node has no replicas, so the watch polls the leaders.
-  std::string seen(const CaughtExchange& exchange) {
+  std::string seen(const RecordingExchange& exchange) {
     clock_.monotonic = clock_.monotonic + Duration::millis(100);
     groups_.notify();
     timer_.fire(3);

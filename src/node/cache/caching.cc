@@ -10,7 +10,8 @@
 
 namespace quorate::node {
 
-Caching::Caching(CachingPorts& ports, state::Proposer& proposer, const Settings& settings)
+CacheProtocol::CacheProtocol(CacheProtocolHost& ports, state::Proposer& proposer,
+                             const Settings& settings)
     : ports_(ports),
       proposer_(proposer),
       settings_(settings),
@@ -19,13 +20,13 @@ Caching::Caching(CachingPorts& ports, state::Proposer& proposer, const Settings&
              .ack_timeout = settings.heartbeat,
              .first_number = mix64(settings.incarnation)}),
       calls_(ports, home_, settings.self,
-             [this](GroupId group, const coherence::Keepable& answer, NodeId reader) {
-               return may_keep(reader) ? fill(group, answer, reader) : coherence::Fill();
+             [this](GroupId group, const coherence::Cacheable& answer, NodeId reader) {
+               return may_keep(reader) ? fill(group, answer, reader) : coherence::FillHeader();
              }) {}
 
 // ---- reads --------------------------------------------------------------------------------------
 
-void Caching::read(const coherence::Read& read, state::Done done) {
+void CacheProtocol::read(const coherence::CacheableRead& read, state::Done done) {
   if (reads_state(read.query.group)) {
     if (read.query.service == coherence::State::kService) {
       return read_home(read.query, std::move(done));
@@ -40,23 +41,23 @@ void Caching::read(const coherence::Read& read, state::Done done) {
   // time, no client can have seen a newer value than the cached one, so the read is linearizable.
   const Instant now = ports_.now();
   if (std::string answer; hit(read, answer)) {
-    done(Status(), answer, state::Origin{group, {}, {}, settings_.self});
+    done(Status(), answer, state::AnswerOrigin{group, {}, {}, settings_.self});
     return;
   }
   if (readers_.size() >= limits::kPendingRequestsMax) {
     done(Status(Code::kResourceExhausted, "too many reads are waiting for a leader; retry later"),
-         {}, state::Origin{group, {}, {}, settings_.self});
+         {}, state::AnswerOrigin{group, {}, {}, settings_.self});
     return;
   }
-  const coherence::Holder::ReaderId id = next_reader_++;
-  readers_.emplace(
-      id, Reader{read, std::string(read.query.body), now + read.query.timeout, std::move(done)});
+  const coherence::CacheHolder::ReaderId id = next_reader_++;
+  readers_.emplace(id, WaitingReader{read, std::string(read.query.body), now + read.query.timeout,
+                                     std::move(done)});
   ask(id);
 }
 
-bool Caching::hit(const coherence::Read& read, std::string& answer) {
-  const coherence::Exclusive held(settings_.exclusion);
-  const coherence::Line* const line =
+bool CacheProtocol::hit(const coherence::CacheableRead& read, std::string& answer) {
+  const coherence::CacheLockGuard held(settings_.exclusion);
+  const coherence::CacheLine* const line =
       holder_.find({read.query.group, read.line, read.region, read.query.body}, ports_.now());
   if (line != nullptr) {
     answer = line->answer;
@@ -66,26 +67,26 @@ bool Caching::hit(const coherence::Read& read, std::string& answer) {
 
 // Reads a cache value that is not replicated and exists only in the memory of the group's leader.
 // The read bypasses this node's own cache.
-void Caching::read_home(const state::Query& query, state::Done done) {
+void CacheProtocol::read_home(const state::Query& query, state::Done done) {
   if (!settings_.is_on) {
     return refuse(query.group, std::move(done));
   }
   ports_.fetch(query, [done = std::move(done)](const Status& status, std::string_view answer,
-                                               const state::Origin& origin) mutable {
-    const Result<coherence::Fill> fill =
-        status.ok() ? coherence::take_fill(answer) : Result<coherence::Fill>(status);
+                                               const state::AnswerOrigin& origin) mutable {
+    const Result<coherence::FillHeader> fill =
+        status.ok() ? coherence::take_fill(answer) : Result<coherence::FillHeader>(status);
     done(fill.status(), fill.ok() ? answer : std::string_view(), origin);
   });
 }
 
-void Caching::refuse(GroupId group, state::Done done) {
+void CacheProtocol::refuse(GroupId group, state::Done done) {
   done(Status(Code::kPreconditionFailed,
               "memory-only, write_back and Redis-backed caches need consensus.lease_reads, which "
               "is off"),
-       {}, state::Origin{group, {}, {}, settings_.self});
+       {}, state::AnswerOrigin{group, {}, {}, settings_.self});
 }
 
-void Caching::change(const state::Query& request, state::Done done) {
+void CacheProtocol::change(const state::Query& request, state::Done done) {
   if (settings_.is_on) {
     ports_.change(request, std::move(done));
   } else {
@@ -93,14 +94,14 @@ void Caching::change(const state::Query& request, state::Done done) {
   }
 }
 
-void Caching::ask(coherence::Holder::ReaderId id) {
-  const Reader& reader = readers_.at(id);
+void CacheProtocol::ask(coherence::CacheHolder::ReaderId id) {
+  const WaitingReader& reader = readers_.at(id);
   state::Query query = reader.read.query;
   query.body = reader.body;
   const Instant now = ports_.now();
-  coherence::Holder::Miss miss;
+  coherence::CacheHolder::Miss miss;
   {
-    const coherence::Exclusive held(settings_.exclusion);
+    const coherence::CacheLockGuard held(settings_.exclusion);
     miss = holder_.miss({query.group, reader.read.line, reader.read.region, query.body}, id, now);
   }
   // Concurrent misses on the same cache entry share one request to the leader.
@@ -109,28 +110,28 @@ void Caching::ask(coherence::Holder::ReaderId id) {
   }
   query.mode = {};
   query.timeout = reader.deadline - now;
-  ports_.fetch(query, lifetime_.guard([this, request = miss.request](const Status& status,
-                                                                     std::string_view answer,
-                                                                     const state::Origin& origin) {
+  ports_.fetch(query, lifetime_.guard([this, request = miss.request](
+                                          const Status& status, std::string_view answer,
+                                          const state::AnswerOrigin& origin) {
     on_fetched(request, status, answer, origin);
   }));
 }
 
-void Caching::on_fetched(coherence::Holder::RequestId request, const Status& status,
-                         std::string_view answer, const state::Origin& origin) {
-  const Result<coherence::Fill> fill =
-      status.ok() ? coherence::take_fill(answer) : Result<coherence::Fill>(status);
+void CacheProtocol::on_fetched(coherence::CacheHolder::RequestId request, const Status& status,
+                               std::string_view answer, const state::AnswerOrigin& origin) {
+  const Result<coherence::FillHeader> fill =
+      status.ok() ? coherence::take_fill(answer) : Result<coherence::FillHeader>(status);
   const Status outcome = fill.status();
-  coherence::Holder::Filled filled;
+  coherence::CacheHolder::FillResult filled;
   {
-    const coherence::Exclusive held(settings_.exclusion);
+    const coherence::CacheLockGuard held(settings_.exclusion);
     if (fill.ok()) {
       filled = holder_.filled(request, origin.node, *fill, answer, ports_.now());
     } else {
       filled = holder_.failed(request);
     }
   }
-  const auto tell = [&](coherence::Holder::ReaderId id, const Status& said,
+  const auto tell = [&](coherence::CacheHolder::ReaderId id, const Status& said,
                         std::string_view found) {
     auto reader = readers_.extract(id);
     reader.mapped().done(said, found, origin);
@@ -138,7 +139,7 @@ void Caching::on_fetched(coherence::Holder::RequestId request, const Status& sta
   const Instant now = ports_.now();
   // Concurrent misses share one request to the leader. Its response may be too old for readers that
   // joined after it was sent, so retry their reads.
-  for (const coherence::Holder::ReaderId id : filled.again) {
+  for (const coherence::CacheHolder::ReaderId id : filled.again) {
     if (readers_.at(id).deadline > now) {
       ask(id);
     } else {
@@ -149,21 +150,22 @@ void Caching::on_fetched(coherence::Holder::RequestId request, const Status& sta
       }
     }
   }
-  for (const coherence::Holder::ReaderId id : filled.served) {
+  for (const coherence::CacheHolder::ReaderId id : filled.served) {
     tell(id, outcome, outcome.ok() ? answer : std::string_view());
   }
 }
 
 // ---- lines that other nodes cache ---------------------------------------------------------------
 
-coherence::Fill Caching::fill(GroupId group, const coherence::Keepable& answer, NodeId reader) {
+coherence::FillHeader CacheProtocol::fill(GroupId group, const coherence::Cacheable& answer,
+                                          NodeId reader) {
   const Instant now = ports_.now();
-  coherence::Fill fill;
+  coherence::FillHeader fill;
   // A cached response is valid only within the lease session whose number it carries. Granting a
   // lease may start a new session, so do that first, before recording that `reader` caches the
   // response.
   if (!home_.is_leased(reader, now)) {
-    const std::optional<coherence::Grant> grant = home_.renew(reader, {}, now, ports_);
+    const std::optional<coherence::LeaseGrant> grant = home_.renew(reader, {}, now, ports_);
     fill.lease = grant.has_value() ? grant->lease : Duration();
   }
   const std::optional<uint64_t> session = home_.keep(group, answer.line, reader, now);
@@ -176,11 +178,11 @@ coherence::Fill Caching::fill(GroupId group, const coherence::Keepable& answer, 
   return fill;
 }
 
-state::Done Caching::without_keeping(state::Done done) {
+state::Done CacheProtocol::without_keeping(state::Done done) {
   return [done = std::move(done)](const Status& status, std::string_view answer,
-                                  const state::Origin& origin) mutable {
+                                  const state::AnswerOrigin& origin) mutable {
     std::string filled;
-    coherence::encode(coherence::Fill(), filled);
+    coherence::encode(coherence::FillHeader(), filled);
     filled.append(answer);
     done(status, filled, origin);
   };
@@ -188,13 +190,13 @@ state::Done Caching::without_keeping(state::Done done) {
 
 // ---- values in the memory of this node ----------------------------------------------------------
 
-void Caching::handle_call(HomeCall call) {
+void CacheProtocol::handle_call(HomeCall call) {
   calls_.submit(std::move(call));
   send_out();
   tell_unsaved();
 }
 
-void Caching::restart(GroupId group, Term term, Instant now) {
+void CacheProtocol::restart(GroupId group, Term term, Instant now) {
   home_.end(group, now);
   for (HomeCall& call : calls_.restart(group, term)) {
     hand_on(std::move(call));
@@ -202,7 +204,7 @@ void Caching::restart(GroupId group, Term term, Instant now) {
   tell_unsaved();
 }
 
-void Caching::hand_on(HomeCall call) {
+void CacheProtocol::hand_on(HomeCall call) {
   state::Query query;
   query.group = call.group;
   query.service = coherence::State::kService;
@@ -216,13 +218,13 @@ void Caching::hand_on(HomeCall call) {
   read_home(query, without_keeping(std::move(call.done)));
 }
 
-void Caching::tell_unsaved() {
+void CacheProtocol::tell_unsaved() {
   if (wake_ && calls_.store().has_unsaved()) {
     wake_();
   }
 }
 
-void Caching::advance() {
+void CacheProtocol::advance() {
   if (!calls_.empty()) {
     calls_.advance_all();
     send_out();
@@ -232,7 +234,7 @@ void Caching::advance() {
 
 // ---- messages -----------------------------------------------------------------------------------
 
-bool Caching::on_message(NodeId from, std::string_view bytes) {
+bool CacheProtocol::on_message(NodeId from, std::string_view bytes) {
   const Result<coherence::Message> message = coherence::decode_message(bytes);
   if (message.ok()) {
     handle(from, *message);
@@ -240,18 +242,19 @@ bool Caching::on_message(NodeId from, std::string_view bytes) {
   return message.ok();
 }
 
-void Caching::handle(NodeId from, const coherence::Message& message) {
-  if (const auto* const renew = std::get_if<coherence::Renew>(&message)) {
-    const std::optional<coherence::Grant> grant = home_.renew(from, *renew, ports_.now(), ports_);
+void CacheProtocol::handle(NodeId from, const coherence::Message& message) {
+  if (const auto* const renew = std::get_if<coherence::LeaseRequest>(&message)) {
+    const std::optional<coherence::LeaseGrant> grant =
+        home_.renew(from, *renew, ports_.now(), ports_);
     if (grant.has_value()) {
       send(from, *grant);
     }
-  } else if (const auto* const grant = std::get_if<coherence::Grant>(&message)) {
-    const coherence::Exclusive held(settings_.exclusion);
+  } else if (const auto* const grant = std::get_if<coherence::LeaseGrant>(&message)) {
+    const coherence::CacheLockGuard held(settings_.exclusion);
     holder_.granted(from, *grant);
   } else if (const auto* const invalidation = std::get_if<coherence::Invalidation>(&message)) {
     {
-      const coherence::Exclusive held(settings_.exclusion);
+      const coherence::CacheLockGuard held(settings_.exclusion);
       holder_.invalidate(from, *invalidation);
     }
     ++acknowledgements_;
@@ -266,7 +269,7 @@ void Caching::handle(NodeId from, const coherence::Message& message) {
 
 // A node may cache responses of groups that it leads itself. Its messages to itself are handled
 // directly.
-void Caching::send(NodeId to, const coherence::Message& message) {
+void CacheProtocol::send(NodeId to, const coherence::Message& message) {
   if (to == settings_.self) {
     handle(to, message);
   } else {
@@ -274,28 +277,28 @@ void Caching::send(NodeId to, const coherence::Message& message) {
   }
 }
 
-void Caching::renew_leases() {
+void CacheProtocol::renew_leases() {
   const Instant now = ports_.now();
   std::vector<NodeId> homes;
   {
-    const coherence::Exclusive held(settings_.exclusion);
+    const coherence::CacheLockGuard held(settings_.exclusion);
     homes = holder_.take_renewals(now);
   }
   for (const NodeId home : homes) {
-    send(home, coherence::Renew{now});
+    send(home, coherence::LeaseRequest{now});
   }
 }
 
-void Caching::send_out() {
-  for (const coherence::Home::Sending& sending : home_.take_sendings()) {
+void CacheProtocol::send_out() {
+  for (const coherence::CacheHome::OutgoingInvalidation& sending : home_.take_sendings()) {
     send(sending.to, sending.invalidation);
   }
 }
 
-coherence::NodeStats Caching::stats() const {
+coherence::NodeStats CacheProtocol::stats() const {
   coherence::NodeStats stats;
   {
-    const coherence::Exclusive held(settings_.exclusion);
+    const coherence::CacheLockGuard held(settings_.exclusion);
     stats.regions = holder_.stats(ports_.now());
   }
   calls_.store().add_stats(stats.regions);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Caching: this node's part in the cache protocol (docs/internals/cache.md). It drives two state
-// machines that do no I/O, the Holder and the Home. The Holder stores the responses that this node
-// has cached ("lines"). The Home tracks, for the groups that this node leads, which other nodes
-// have cached what.
+// CacheProtocol: this node's part in the cache protocol (docs/internals/cache.md). It drives two
+// state machines that do no I/O, the Holder and the Home. The Holder stores the responses that this
+// node has cached ("lines"). The Home tracks, for the groups that this node leads, which other
+// nodes have cached what.
 //
 //   read() --> Holder --hit--> done
 //                |
@@ -33,7 +33,7 @@
 
 namespace quorate::node {
 
-class Caching final : public coherence::Front {
+class CacheProtocol final : public coherence::CacheFront {
  public:
   struct Settings {
     NodeId self;
@@ -45,25 +45,25 @@ class Caching final : public coherence::Front {
     // does not cache data of the groups that it leads, because it can read their state machines.
     // Other threads must not read a state machine. So if this lock is set, the node also caches
     // data of the groups that it leads.
-    coherence::Exclusion* exclusion = nullptr;
+    coherence::CacheMutex* exclusion = nullptr;
   };
 
-  Caching(CachingPorts& ports, state::Proposer& proposer, const Settings& settings);
-  Caching(const Caching&) = delete;
-  Caching& operator=(const Caching&) = delete;
+  CacheProtocol(CacheProtocolHost& ports, state::Proposer& proposer, const Settings& settings);
+  CacheProtocol(const CacheProtocol&) = delete;
+  CacheProtocol& operator=(const CacheProtocol&) = delete;
 
-  // ---- coherence::Front -----------------------------------------------------------------------
-  void read(const coherence::Read& read, state::Done done) override;
-  [[nodiscard]] bool hit(const coherence::Read& read, std::string& answer) override;
+  // ---- coherence::CacheFront --------------------------------------------------------------------
+  void read(const coherence::CacheableRead& read, state::Done done) override;
+  [[nodiscard]] bool hit(const coherence::CacheableRead& read, std::string& answer) override;
   void change(const state::Query& request, state::Done done) override;
   [[nodiscard]] coherence::HomeStore& store() override { return calls_.store(); }
   void on_unsaved(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
   void set_region(uint32_t region, const coherence::RegionOptions& options) override {
-    const coherence::Exclusive held(settings_.exclusion);
+    const coherence::CacheLockGuard held(settings_.exclusion);
     holder_.set_region(region, options);
   }
   [[nodiscard]] bool holds(coherence::LineId line) const override {
-    const coherence::Exclusive held(settings_.exclusion);
+    const coherence::CacheLockGuard held(settings_.exclusion);
     return holder_.holds(line, ports_.now());
   }
   [[nodiscard]] coherence::NodeStats stats() const override;
@@ -71,7 +71,7 @@ class Caching final : public coherence::Front {
   // ---- for the node ---------------------------------------------------------------------------
   [[nodiscard]] bool is_on() const { return settings_.is_on; }
   [[nodiscard]] Duration lease() const { return settings_.lease; }
-  [[nodiscard]] coherence::Home& home() { return home_; }
+  [[nodiscard]] coherence::CacheHome& home() { return home_; }
   // True if `reader` may cache responses of groups that this node leads.
   [[nodiscard]] bool may_keep(NodeId reader) const {
     return settings_.is_on && (reader != settings_.self || settings_.exclusion != nullptr);
@@ -79,8 +79,8 @@ class Caching final : public coherence::Front {
   // Records that the node `reader` will cache a response, and returns how long it may keep the
   // response. REQUIRES: the response was read from committed state, this node leads the group under
   // a valid lease, and the group's writes invalidate cached copies (Home::watches()).
-  [[nodiscard]] coherence::Fill fill(GroupId group, const coherence::Keepable& answer,
-                                     NodeId reader);
+  [[nodiscard]] coherence::FillHeader fill(GroupId group, const coherence::Cacheable& answer,
+                                           NodeId reader);
   // Wraps `done` for a read that is forwarded to another leader. The wrapper marks the response as
   // not cacheable: that leader does not know which node asked, and so could not invalidate that
   // node's cached copy.
@@ -105,8 +105,8 @@ class Caching final : public coherence::Front {
 
  private:
   // A caller that waits for a response, with everything needed to retry its read.
-  struct Reader {
-    coherence::Read read;
+  struct WaitingReader {
+    coherence::CacheableRead read;
     std::string body;
     Instant deadline;
     state::Done done;
@@ -123,19 +123,19 @@ class Caching final : public coherence::Front {
   void hand_on(HomeCall call);
   void read_home(const state::Query& query, state::Done done);
   void refuse(GroupId group, state::Done done);
-  void ask(coherence::Holder::ReaderId id);
-  void on_fetched(coherence::Holder::RequestId request, const Status& status,
-                  std::string_view answer, const state::Origin& origin);
+  void ask(coherence::CacheHolder::ReaderId id);
+  void on_fetched(coherence::CacheHolder::RequestId request, const Status& status,
+                  std::string_view answer, const state::AnswerOrigin& origin);
 
-  CachingPorts& ports_;
+  CacheProtocolHost& ports_;
   state::Proposer& proposer_;
   const Settings settings_;
-  coherence::Holder holder_;
-  coherence::Home home_;
+  coherence::CacheHolder holder_;
+  coherence::CacheHome home_;
   HomeCalls calls_;
   UniqueFunction<void()> wake_;
-  std::unordered_map<coherence::Holder::ReaderId, Reader> readers_;
-  coherence::Holder::ReaderId next_reader_ = 1;
+  std::unordered_map<coherence::CacheHolder::ReaderId, WaitingReader> readers_;
+  coherence::CacheHolder::ReaderId next_reader_ = 1;
   uint64_t acknowledgements_ = 0;
   ObjectLifetime lifetime_;
 };

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tests of how Caching handles time and messages. Its two state machines have their own tests.
+// Tests of how CacheProtocol handles time and messages. Its two state machines have their own
+// tests.
 #include "node/cache/caching.h"
 
 #include <gtest/gtest.h>
@@ -18,7 +19,7 @@ constexpr GroupId kCachedGroup(2);
 constexpr NodeId kSelf(1);
 constexpr NodeId kOther(2);
 
-class FrontPorts final : public CachingPorts {
+class FrontPorts final : public CacheProtocolHost {
  public:
   bool is_certain(GroupId) override { return true; }
   void send(NodeId, const coherence::Message& message) override { sent.push_back(message); }
@@ -27,7 +28,7 @@ class FrontPorts final : public CachingPorts {
   void go_on(GroupId) override {}
   bool leads(GroupId) const override { return is_leader; }
   bool knows_earlier_leaders(GroupId) override { return true; }
-  coherence::Place place_of(GroupId, uint32_t) const override { return {}; }
+  coherence::RegionEpoch place_of(GroupId, uint32_t) const override { return {}; }
   bool may_be_kept(GroupId) override { return true; }
   Instant now() const override { return clock; }
   Stamp wall() const override { return Stamp::from_millis(clock.nanos() / 1'000'000); }
@@ -55,29 +56,30 @@ class CachingTest : public ::testing::Test {
                   .changes = request.changes(),
                   .deadline = ports.clock + Duration::seconds(1),
                   .keeper = kOther,
-                  .done = [](const Status&, std::string_view, const state::Origin&) {}};
+                  .done = [](const Status&, std::string_view, const state::AnswerOrigin&) {}};
     coherence::encode(request, call.body);
     caching.handle_call(std::move(call));
   }
   void read(Duration timeout) {
-    coherence::Read read;
+    coherence::CacheableRead read;
     read.query.group = kCachedGroup;
     read.query.body = "question";
     read.query.timeout = timeout;
-    caching.read(read, [this](const Status& status, std::string_view answer, const state::Origin&) {
-      said += std::string(status.ok() ? answer : row_of(status.code()).name) + " ";
-    });
+    caching.read(read,
+                 [this](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
+                   said += std::string(status.ok() ? answer : row_of(status.code()).name) + " ";
+                 });
   }
 
   FrontPorts ports;
   NoProposer proposer;
-  Caching caching{ports,
-                  proposer,
-                  {.self = kSelf,
-                   .lease = Duration::seconds(1),
-                   .heartbeat = Duration::millis(50),
-                   .incarnation = 1,
-                   .is_on = true}};
+  CacheProtocol caching{ports,
+                        proposer,
+                        {.self = kSelf,
+                         .lease = Duration::seconds(1),
+                         .heartbeat = Duration::millis(50),
+                         .incarnation = 1,
+                         .is_on = true}};
   std::string said;
 };
 
@@ -108,9 +110,9 @@ TEST_F(CachingTest, a_coalesced_read_that_times_out_does_not_get_a_stale_respons
   ASSERT_EQ(ports.fetched.size(), 1u) << "they share a request";
   ports.clock = ports.clock + Duration::millis(200);
   std::string answer;
-  coherence::encode(coherence::Fill(), answer);
+  coherence::encode(coherence::FillHeader(), answer);
   answer += "old";
-  ports.fetched.front()(Status(), answer, state::Origin{kCachedGroup, {}, {}, kOther});
+  ports.fetched.front()(Status(), answer, state::AnswerOrigin{kCachedGroup, {}, {}, kOther});
   EXPECT_EQ(said, "timeout old ");
 }
 

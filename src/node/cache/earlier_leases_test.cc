@@ -20,11 +20,11 @@ class EarlierLeases : public OneNode {
     options_.groups = 1;
     registry_.add(ServiceId::kCache, [] { return state::host<coherence::State>(); });
     registry_.add(ServiceId::kLock, [] { return state::host<service::lock::State>(); });
-    const coherence::Rule rule = {
+    const coherence::CachingRule rule = {
         .add_touched = [](std::string_view,
                           coherence::TouchedLines& lines) { lines.everything = true; },
-        .keepable = [](const state::Hosted&, std::string_view,
-                       Stamp) { return std::optional<coherence::Keepable>(); }};
+        .keepable = [](const state::AnyMachine&, std::string_view,
+                       Stamp) { return std::optional<coherence::Cacheable>(); }};
     options_.cache.rules.add(ServiceId::kKv, rule);
     options_.cache.rules.add(ServiceId::kLock, rule);
   }
@@ -46,11 +46,12 @@ class EarlierLeases : public OneNode {
     ASSERT_TRUE(answer->ok()) << answer->to_string();
   }
   template <class V>
-  Result<service::lock::Owned> call(const V& verb) {
+  Result<service::lock::OwnerLease> call(const V& verb) {
     service::lock::Api api(*node_);
-    std::optional<Result<service::lock::Owned>> answer;
-    (void)api.call(verb, {},
-                   [&](const Result<service::lock::Owned>& owned, const auto&) { answer = owned; });
+    std::optional<Result<service::lock::OwnerLease>> answer;
+    (void)api.call(verb, {}, [&](const Result<service::lock::OwnerLease>& owned, const auto&) {
+      answer = owned;
+    });
     run_until(Duration::seconds(9), [&] { return answer.has_value(); });
     return answer.value_or(Status(Code::kTimeout, "no answer"));
   }
@@ -75,7 +76,7 @@ TEST_F(EarlierLeases, a_lock_owner_is_not_renewed_while_its_expiry_waits_for_cac
   constexpr service::lock::OwnerRef kWho = {.owner = "worker"};
   start_leading();
   grant(Duration::seconds(3));
-  ASSERT_TRUE(call(service::lock::Open{.who = kWho, .lease = Duration::seconds(1)}).ok());
+  ASSERT_TRUE(call(service::lock::OpenOwner{.who = kWho, .lease = Duration::seconds(1)}).ok());
   stop();
   start_leading();
   run_for(Duration::seconds(2));

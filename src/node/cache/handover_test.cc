@@ -11,7 +11,7 @@ namespace {
 
 constexpr GroupId kMoved(3);
 constexpr NodeId kHeir(2);
-using Step = Handover::Step;
+using HandoverState = CacheHandover::HandoverState;
 
 class HandoverTest : public ::testing::Test {
  protected:
@@ -25,36 +25,37 @@ class HandoverTest : public ::testing::Test {
     ASSERT_TRUE(store.apply(kMoved, put, Stamp::from_millis(1'000)).is_done);
   }
   void save() {
-    for (const coherence::HomeStore::Unsaved& unsaved : store.take_unsaved(7, Stamp::never(), 10)) {
-      store.saved(unsaved, coherence::HomeStore::Saving::kSaved);
+    for (const coherence::HomeStore::DirtyValue& unsaved :
+         store.take_unsaved(7, Stamp::never(), 10)) {
+      store.saved(unsaved, coherence::HomeStore::WriteBackOutcome::kSaved);
     }
   }
-  Step begin() { return handover.begin(store, kMoved, kHeir, now); }
+  HandoverState begin() { return handover.begin(store, kMoved, kHeir, now); }
   NodeId tick() { return handover.tick(store, kMoved, now); }
 
   coherence::HomeStore store;
-  Handover handover;
+  CacheHandover handover;
   Instant now = Instant() + Duration::seconds(100);
 };
 
 TEST_F(HandoverTest, the_transfer_target_leads_once_all_dirty_values_are_saved) {
-  EXPECT_EQ(begin(), Step::kSaving);
+  EXPECT_EQ(begin(), HandoverState::kSaving);
   EXPECT_EQ(tick(), NodeId());
-  EXPECT_EQ(begin(), Step::kSaving) << "asked again";
+  EXPECT_EQ(begin(), HandoverState::kSaving) << "asked again";
   save();
   EXPECT_EQ(tick(), kHeir);
   EXPECT_EQ(tick(), NodeId()) << "it is said once";
-  EXPECT_EQ(begin(), Step::kReady);
+  EXPECT_EQ(begin(), HandoverState::kReady);
 }
 
 TEST_F(HandoverTest, leadership_is_not_transferred_while_dirty_values_cannot_be_saved) {
-  EXPECT_EQ(begin(), Step::kSaving);
-  now = now + Handover::kTimeout;
+  EXPECT_EQ(begin(), HandoverState::kSaving);
+  now = now + CacheHandover::kTimeout;
   EXPECT_EQ(tick(), NodeId());
   EXPECT_FALSE(handover.is_saving());
-  EXPECT_EQ(begin(), Step::kRefused);
-  now = now + Handover::kPause;
-  EXPECT_EQ(begin(), Step::kSaving);
+  EXPECT_EQ(begin(), HandoverState::kRefused);
+  now = now + CacheHandover::kPause;
+  EXPECT_EQ(begin(), HandoverState::kSaving);
 }
 
 }  // namespace

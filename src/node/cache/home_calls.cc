@@ -20,14 +20,14 @@ using coherence::HomeStore;
 
 void HomeCalls::submit(HomeCall call) {
   const GroupId id = call.group;
-  const state::Origin origin{id, {}, {}, self_};
+  const state::AnswerOrigin origin{id, {}, {}, self_};
   if (count_ >= limits::kPendingRequestsMax) {
     call.done(Status(Code::kResourceExhausted, "too many requests are waiting for this cache"), {},
               origin);
     return;
   }
   Queue one;
-  Waiting& waiting = one.emplace_back(Waiting{.call = std::move(call)});
+  WaitingCall& waiting = one.emplace_back(WaitingCall{.call = std::move(call)});
   const Result<HomeRequest> request = coherence::decode_home_request(waiting.call.body);
   if (!request.ok()) {
     waiting.call.done(request.status(), {}, origin);
@@ -61,7 +61,7 @@ bool HomeCalls::begin(GroupId id, Group& group, Queue& finished) {
     return request.condition == HomeRequest::Condition::kNumber;
   }
   return may_serve(id, group, ports_.now()) &&
-         serve(id, group, newest, false, finished) == Step::kChanged;
+         serve(id, group, newest, false, finished) == ServeResult::kChanged;
 }
 
 void HomeCalls::advance_all() {
@@ -89,9 +89,9 @@ void HomeCalls::advance(GroupId id) {
 
 void HomeCalls::tell(GroupId id, Queue finished) {
   count_ -= finished.size();
-  for (Waiting& waiting : finished) {
+  for (WaitingCall& waiting : finished) {
     // The callback may re-enter submit().
-    waiting.call.done(waiting.status, waiting.answer, state::Origin{id, {}, {}, self_});
+    waiting.call.done(waiting.status, waiting.answer, state::AnswerOrigin{id, {}, {}, self_});
   }
 }
 
@@ -103,7 +103,7 @@ std::vector<HomeCall> HomeCalls::restart(GroupId id, Term term) {
   count_ -= group.queue.size();
   group.changes.clear();
   std::vector<HomeCall> calls;
-  for (Waiting& waiting : std::exchange(group.queue, {})) {
+  for (WaitingCall& waiting : std::exchange(group.queue, {})) {
     calls.push_back(std::move(waiting.call));
   }
   return calls;
@@ -137,9 +137,9 @@ bool HomeCalls::pass(GroupId id, Group& group, Queue& finished) {
       at = next;
       continue;
     }
-    const Step step = serve(id, group, at, blocked.contains(at->request.key), finished);
-    has_changed = has_changed || step == Step::kChanged;
-    if (step == Step::kWaits && at->is_open) {
+    const ServeResult step = serve(id, group, at, blocked.contains(at->request.key), finished);
+    has_changed = has_changed || step == ServeResult::kChanged;
+    if (step == ServeResult::kWaits && at->is_open) {
       // This write has begun to invalidate cached copies, so later writes of the key must wait. A
       // write that is only waiting for a client to unlock the key must not block later writes,
       // because one of them may release that lock (the "claim").
@@ -150,23 +150,23 @@ bool HomeCalls::pass(GroupId id, Group& group, Queue& finished) {
   return has_changed && !group.queue.empty();
 }
 
-HomeCalls::Step HomeCalls::serve(GroupId id, Group& group, Queue::iterator at, bool is_blocked,
-                                 Queue& finished) {
+HomeCalls::ServeResult HomeCalls::serve(GroupId id, Group& group, Queue::iterator at,
+                                        bool is_blocked, Queue& finished) {
   const Instant now = ports_.now();
   const HomeRequest& request = at->request;
-  Step step = Step::kServed;
+  ServeResult step = ServeResult::kServed;
   if (at->call.deadline <= now) {
     at->status = Status(Code::kTimeout, "timed out waiting for the node that owns this cache key");
   } else if (at->status =
                  store_.refusal(id, request, ports_.place_of(id, request.region), ports_.wall());
              !at->status.ok()) {
-    step = Step::kChanged;  // may unblock later requests
+    step = ServeResult::kChanged;  // may unblock later requests
   } else if (!request.changes()) {
     serve_read(id, *at);
   } else if (!is_blocked && try_change(id, *at, now)) {
-    step = Step::kChanged;
+    step = ServeResult::kChanged;
   } else {
-    return Step::kWaits;
+    return ServeResult::kWaits;
   }
   if (at->is_open && home_.watches(id)) {
     home_.withdraw(id, at->ticket);
@@ -181,16 +181,16 @@ HomeCalls::Step HomeCalls::serve(GroupId id, Group& group, Queue::iterator at, b
   return step;
 }
 
-void HomeCalls::serve_read(GroupId id, Waiting& waiting) {
+void HomeCalls::serve_read(GroupId id, WaitingCall& waiting) {
   const Stamp wall = ports_.wall();
   const HomeRequest& request = waiting.request;
   const HomeAnswer found = store_.get(id, request, wall);
   const bool is_known =
       found.state == HomeAnswer::State::kValue || found.state == HomeAnswer::State::kAbsent;
-  coherence::Fill fill;
+  coherence::FillHeader fill;
   if (is_known && ports_.may_be_kept(id)) {
     const Duration left =
-        found.expires == Stamp::never() ? coherence::Keepable::kForever : found.expires - wall;
+        found.expires == Stamp::never() ? coherence::Cacheable::kForever : found.expires - wall;
     fill = make_fill_(id, {coherence::line_of_key(request.region, request.key), left},
                       waiting.call.keeper);
   }
@@ -201,17 +201,18 @@ void HomeCalls::serve_read(GroupId id, Waiting& waiting) {
   coherence::encode(found, waiting.answer);
 }
 
-bool HomeCalls::try_change(GroupId id, Waiting& waiting, Instant now) {
+bool HomeCalls::try_change(GroupId id, WaitingCall& waiting, Instant now) {
   const HomeRequest& request = waiting.request;
   const Stamp wall = ports_.wall();
-  const HomeStore::Readiness readiness = store_.check(id, request, wall);
+  const HomeStore::WriteReadiness readiness = store_.check(id, request, wall);
   // A write-back ("dirty") value exists only on this node until it is saved. To give this node time
   // to save it, a new leader waits for the cache lease duration that it finds in the Raft log. So
   // delay such a write until that duration is logged, which may_be_kept() checks.
-  if (readiness == HomeStore::Readiness::kBusy || (request.is_dirty() && !ports_.may_be_kept(id))) {
+  if (readiness == HomeStore::WriteReadiness::kBusy ||
+      (request.is_dirty() && !ports_.may_be_kept(id))) {
     return false;
   }
-  if (readiness == HomeStore::Readiness::kReady && home_.watches(id)) {
+  if (readiness == HomeStore::WriteReadiness::kReady && home_.watches(id)) {
     if (!waiting.is_open) {
       waiting.is_open = true;
       if (request.sweeps()) {

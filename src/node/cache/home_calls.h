@@ -35,13 +35,13 @@
 
 namespace quorate::node {
 
-// The interface through which Caching (this node's part of the cache protocol, caching.h) calls its
-// node. NodeCache and tests implement it.
-class CachingPorts : public coherence::Leadership {
+// The interface through which CacheProtocol (this node's part of the cache protocol, caching.h)
+// calls its node. NodeCache and tests implement it.
+class CacheProtocolHost : public coherence::Leadership {
  public:
   virtual void send(NodeId peer, const coherence::Message& message) = 0;
   // Sends a cacheable read to the group's leader. The response starts with a header
-  // (coherence::Fill) that says whether, and for how long, it may be cached.
+  // (coherence::FillHeader) that says whether, and for how long, it may be cached.
   virtual void fetch(const state::Query& query, state::Done done) = 0;
   // Forwards a write of an unreplicated cache value to the leader. The write bypasses the Raft log.
   virtual void change(const state::Query& request, state::Done done) = 0;
@@ -56,7 +56,7 @@ class CachingPorts : public coherence::Leadership {
   [[nodiscard]] virtual bool knows_earlier_leaders(GroupId group) = 0;
   [[nodiscard]] virtual bool may_be_kept(GroupId group) = 0;
   // Returns where the values of a cache region are stored, according to the group's applied state.
-  [[nodiscard]] virtual coherence::Place place_of(GroupId group, uint32_t region) const = 0;
+  [[nodiscard]] virtual coherence::RegionEpoch place_of(GroupId group, uint32_t region) const = 0;
   [[nodiscard]] virtual Instant now() const = 0;
   [[nodiscard]] virtual Stamp wall() const = 0;  // the clock for timestamps
 };
@@ -65,9 +65,9 @@ class HomeCalls {
  public:
   // Decides for how long `reader` may cache the response that it is about to receive.
   using MakeFill =
-      UniqueFunction<coherence::Fill(GroupId, const coherence::Keepable&, NodeId reader)>;
+      UniqueFunction<coherence::FillHeader(GroupId, const coherence::Cacheable&, NodeId reader)>;
 
-  HomeCalls(CachingPorts& ports, coherence::Home& home, NodeId self, MakeFill make_fill)
+  HomeCalls(CacheProtocolHost& ports, coherence::CacheHome& home, NodeId self, MakeFill make_fill)
       : ports_(ports), home_(home), self_(self), make_fill_(std::move(make_fill)) {}
 
   // REQUIRES: this node leads the group.
@@ -83,22 +83,22 @@ class HomeCalls {
   [[nodiscard]] const coherence::HomeStore& store() const { return store_; }
 
  private:
-  struct Waiting {
+  struct WaitingCall {
     HomeCall call;
     coherence::HomeRequest request = {};  // points into call.body
     bool is_open = false;                 // true once cached copies are being invalidated
-    coherence::Home::Ticket ticket = 0;
+    coherence::CacheHome::Ticket ticket = 0;
     Status status = {};  // the status of the response, once the request has been served
     std::string answer = {};
   };
-  using Queue = std::list<Waiting>;
+  using Queue = std::list<WaitingCall>;
   struct Group {
     Term term = {};           // zero if this node does not lead the group
     bool is_serving = false;  // HomeStore::begin() has been called
     Queue queue = {};
     std::map<std::string, size_t, std::less<>> changes = {};  // queued writes per key
   };
-  enum class Step : uint8_t { kWaits, kServed, kChanged };
+  enum class ServeResult : uint8_t { kWaits, kServed, kChanged };
 
   [[nodiscard]] bool may_serve(GroupId id, Group& group, Instant now);
   // Scans the group's waiting requests once, serves those that are ready, and moves them to
@@ -108,14 +108,14 @@ class HomeCalls {
   [[nodiscard]] bool begin(GroupId id, Group& group, Queue& finished);
   // Serves one request if possible, and moves it to `finished`. `is_blocked` is true if an earlier
   // write of its key still waits.
-  [[nodiscard]] Step serve(GroupId id, Group& group, Queue::iterator at, bool is_blocked,
-                           Queue& finished);
+  [[nodiscard]] ServeResult serve(GroupId id, Group& group, Queue::iterator at, bool is_blocked,
+                                  Queue& finished);
   void tell(GroupId id, Queue finished);
-  [[nodiscard]] bool try_change(GroupId id, Waiting& waiting, Instant now);
-  void serve_read(GroupId id, Waiting& waiting);
+  [[nodiscard]] bool try_change(GroupId id, WaitingCall& waiting, Instant now);
+  void serve_read(GroupId id, WaitingCall& waiting);
 
-  CachingPorts& ports_;
-  coherence::Home& home_;
+  CacheProtocolHost& ports_;
+  coherence::CacheHome& home_;
   const NodeId self_;
   MakeFill make_fill_;
   coherence::HomeStore store_;

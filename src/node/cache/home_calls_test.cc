@@ -18,7 +18,7 @@ constexpr GroupId kLed(2);
 constexpr NodeId kHomeNode(1);
 constexpr NodeId kReaderNode(2);
 
-class Ports final : public CachingPorts {
+class Ports final : public CacheProtocolHost {
  public:
   bool is_certain(GroupId) override { return certain; }
   void send(NodeId, const coherence::Message&) override {}
@@ -27,7 +27,7 @@ class Ports final : public CachingPorts {
   void go_on(GroupId) override {}
   bool leads(GroupId) const override { return true; }
   bool knows_earlier_leaders(GroupId) override { return true; }
-  coherence::Place place_of(GroupId, uint32_t) const override { return {}; }
+  coherence::RegionEpoch place_of(GroupId, uint32_t) const override { return {}; }
   bool may_be_kept(GroupId) override { return true; }
   Instant now() const override { return clock; }
   Stamp wall() const override {
@@ -57,7 +57,7 @@ class HomeCallsTest : public ::testing::Test {
                   .done = {}};
     coherence::encode(request, call.body);
     call.done = [this, reads = !request.changes()](const Status& status, std::string_view answer,
-                                                   const state::Origin&) {
+                                                   const state::AnswerOrigin&) {
       if (!status.ok()) {
         said += std::string(row_of(status.code()).name) + " ";
         return;
@@ -75,7 +75,7 @@ class HomeCallsTest : public ::testing::Test {
     say({.verb = Verb::kPut, .region = 1, .key = "k", .value = value});
   }
   void acknowledge() {
-    for (const coherence::Home::Sending& sending : home.take_sendings()) {
+    for (const coherence::CacheHome::OutgoingInvalidation& sending : home.take_sendings()) {
       home.acknowledged(sending.to, {sending.invalidation.number, sending.invalidation.group});
     }
     calls.advance(kLed);
@@ -83,12 +83,12 @@ class HomeCallsTest : public ::testing::Test {
   std::string heard() { return std::exchange(said, {}); }
 
   Ports ports;
-  coherence::Home home{{}};
+  coherence::CacheHome home{{}};
   HomeCalls calls{ports, home, kHomeNode,
-                  [this](GroupId group, const coherence::Keepable& answer, NodeId reader) {
+                  [this](GroupId group, const coherence::Cacheable& answer, NodeId reader) {
                     (void)home.renew(reader, {}, ports.clock, ports);
                     const auto session = home.keep(group, answer.line, reader, ports.clock);
-                    return coherence::Fill{.keep = session.has_value()};
+                    return coherence::FillHeader{.keep = session.has_value()};
                   }};
   std::string said;
   uint64_t number = 0;

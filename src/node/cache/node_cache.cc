@@ -24,7 +24,7 @@ const coherence::State* marks_of(const state::GroupMachine& machine) {
 
 class GroupGate final : public CacheGate {
  public:
-  GroupGate(Context& context, Caching& caching, Group& group)
+  GroupGate(Context& context, CacheProtocol& caching, Group& group)
       : context_(context), caching_(caching), group_(group) {}
 
   bool is_guarded() const override;
@@ -52,36 +52,36 @@ class GroupGate final : public CacheGate {
   [[nodiscard]] bool may_be_kept(Instant now);
 
  private:
-  struct Passage {
+  struct Admission {
     // Before an entry is proposed, the cached values that it changes must be invalidated. `is_open`
     // is true once that invalidation has started, and `ticket` identifies it.
     bool is_open = false;
     uint64_t ticket = 0;
   };
   // The state of one term of leadership.
-  struct OfTerm {
+  struct TermState {
     bool is_known = false;       // true once the expiry of earlier leaders' cache leases is known
     bool is_waited_for = false;  // may_pass() has blocked an entry; see take_waiting()
     Instant leads_since;
     Instant marked_at;  // when the length of the cache lease was last proposed to the log
     Index unwatched;    // entries through this index were proposed without invalidating caches
-    std::array<Passage, 2> passages;
+    std::array<Admission, 2> passages;
   };
 
   [[nodiscard]] coherence::TouchedLines touched_by(std::string_view payload) const;
   void mark_log(Instant now);
 
   Context& context_;
-  Caching& caching_;
+  CacheProtocol& caching_;
   Group& group_;
-  OfTerm term_;
-  Handover handover_;
+  TermState term_;
+  CacheHandover handover_;
 };
 
 void GroupGate::restart(Instant now) {
   handover_.end();
   caching_.restart(group_.id(), group_.leads() ? group_.raft().term() : Term(), now);
-  term_ = OfTerm();
+  term_ = TermState();
   // Record when this node became the leader. An earlier leader may have granted cache leases until
   // the election ended, but not later. So all old cache leases expire within one lease duration
   // from now.
@@ -96,10 +96,10 @@ bool GroupGate::is_guarded() const {
 }
 
 bool GroupGate::may_pass(EntrySource source, std::string_view payload, Instant now) {
-  coherence::Home& home = caching_.home();
+  coherence::CacheHome& home = caching_.home();
   bool passes = know_earlier_leaders();
   if (passes && home.watches(group_.id())) {
-    Passage& passage = term_.passages[static_cast<size_t>(source)];
+    Admission& passage = term_.passages[static_cast<size_t>(source)];
     if (!passage.is_open) {
       passage = {true, home.begin_write(group_.id(), touched_by(payload), now)};
     }
@@ -120,9 +120,9 @@ coherence::TouchedLines GroupGate::touched_by(std::string_view payload) const {
 }
 
 void GroupGate::passed(EntrySource source, const Result<Index>& index) {
-  const Passage passage = std::exchange(term_.passages[static_cast<size_t>(source)], {});
+  const Admission passage = std::exchange(term_.passages[static_cast<size_t>(source)], {});
   if (passage.is_open) {
-    coherence::Home& home = caching_.home();
+    coherence::CacheHome& home = caching_.home();
     if (index.ok()) {
       home.proposed(group_.id(), passage.ticket, *index);
     } else {
@@ -185,20 +185,20 @@ void GroupGate::mark_log(Instant now) {
   command.group = group_.id();
   command.service = coherence::State::kService;
   command.body = mark;
-  const auto ignore = [](const Status&, std::string_view, const state::Origin&) {};
+  const auto ignore = [](const Status&, std::string_view, const state::AnswerOrigin&) {};
   group_.writes().add(command, ignore, now + kMarkTimeout);
 }
 
 void GroupGate::write_fill(const WaitingRead& read, Stamp time, std::string& answer) {
   const Instant now = context_.clock.now();
-  coherence::Fill fill;
-  const state::Hosted* const machine = group_.machine().service(read.service);
+  coherence::FillHeader fill;
+  const state::AnyMachine* const machine = group_.machine().service(read.service);
   std::string_view query = read.body;
   // The response may be cached only if this node holds a valid Raft leader lease. Also, the sender
   // must have routed the query by the region's current settings (state/routing.h).
   if (group_.machine().is_current(state::take_routing(query)) && caching_.may_keep(read.keeper) &&
       machine != nullptr && group_.raft().lease_read(now).has_value()) {
-    const std::optional<coherence::Keepable> keepable =
+    const std::optional<coherence::Cacheable> keepable =
         context_.options.cache.rules.keepable(read.service, *machine, query, time);
     if (keepable.has_value() && may_be_kept(now)) {
       fill = caching_.fill(group_.id(), *keepable, read.keeper);
@@ -209,16 +209,17 @@ void GroupGate::write_fill(const WaitingRead& read, Stamp time, std::string& ans
 
 void GroupGate::forbid_caching(WaitingRead& read) {
   if (!read.keeper.none()) {
-    read.done = Caching::without_keeping(std::move(read.done));
+    read.done = CacheProtocol::without_keeping(std::move(read.done));
   }
 }
 
 Result<bool> GroupGate::prepare_transfer(NodeId target, Instant now) {
-  const Handover::Step step = handover_.begin(caching_.store(), group_.id(), target, now);
-  if (step == Handover::Step::kRefused) {
+  const CacheHandover::HandoverState step =
+      handover_.begin(caching_.store(), group_.id(), target, now);
+  if (step == CacheHandover::HandoverState::kRefused) {
     return Status(Code::kUnavailable, "cached values cannot be written back to their store now");
   }
-  return step == Handover::Step::kReady;
+  return step == CacheHandover::HandoverState::kReady;
 }
 
 void GroupGate::on_transfer() {
@@ -242,8 +243,8 @@ void GroupGate::tick(Instant now) {
 // The cast is safe because every gate comes from NodeCache::make_gate().
 GroupGate& gate_of(Group& group) { return static_cast<GroupGate&>(group.cache_gate()); }
 
-Caching::Settings caching_settings(const Options& options, const state::Registry& registry,
-                                   uint64_t incarnation) {
+CacheProtocol::Settings caching_settings(const Options& options, const state::Registry& registry,
+                                         uint64_t incarnation) {
   const bool is_on = options.raft.lease_reads && !options.cache.rules.empty() &&
                      registry.has(coherence::State::kService);
   return {options.id, options.raft.lease,  options.raft.heartbeat_interval, incarnation,
@@ -252,7 +253,7 @@ Caching::Settings caching_settings(const Options& options, const state::Registry
 
 }  // namespace
 
-NodeCache::NodeCache(Context& context, const Parts& parts, state::Proposer& proposer,
+NodeCache::NodeCache(Context& context, const Dependencies& parts, state::Proposer& proposer,
                      const state::Registry& registry, uint64_t incarnation)
     : context_(context),
       parts_(parts),
@@ -312,8 +313,8 @@ bool NodeCache::may_be_kept(GroupId id) {
   return here != nullptr && gate_of(*here).may_be_kept(now());
 }
 
-coherence::Place NodeCache::place_of(GroupId id, uint32_t region) const {
-  const state::Hosted* const machine =
+coherence::RegionEpoch NodeCache::place_of(GroupId id, uint32_t region) const {
+  const state::AnyMachine* const machine =
       parts_.replicas.find(id)->machine().service(coherence::State::kService);
   return state::typed<coherence::State>(machine)->place_of(region);
 }

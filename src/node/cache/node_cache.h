@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // NodeCache: connects the cache protocol (caching.h) to a real node. It implements the functions
-// that the protocol needs from the node (CachingPorts), and creates each group's CacheGate, which
-// delays a write until no node can serve the old value from its cache.
+// that the protocol needs from the node (CacheProtocolHost), and creates each group's CacheGate,
+// which delays a write until no node can serve the old value from its cache.
 #pragma once
 
 #include <cstdint>
@@ -18,7 +18,7 @@
 
 namespace quorate::node {
 
-// Handover: saves the unsaved values of a group's write-back caches before a leadership transfer,
+// Saves the unsaved values of a group's write-back caches before a leadership transfer,
 // because no other node has these values (service/cache/savings.h).
 //
 //   begin() --> nothing to save ------------------------------> the transfer begins
@@ -26,31 +26,32 @@ namespace quorate::node {
 //                                              \--> timeout: this node remains the leader
 //
 // After a timeout, further transfers of the group are rejected for kPause.
-class Handover {
+class CacheHandover {
  public:
   static constexpr Duration kTimeout = Duration::seconds(2);
   // How long to wait after a failed handover before the next attempt. The wait is long because each
   // attempt may block writes to the cache.
   static constexpr Duration kPause = Duration::seconds(30);
 
-  enum class Step : uint8_t { kReady, kSaving, kRefused };
+  enum class HandoverState : uint8_t { kReady, kSaving, kRefused };
 
   // Starts saving the group's write-back caches before the leadership moves to `heir`. REQUIRES:
   // this node leads the group.
-  [[nodiscard]] Step begin(coherence::HomeStore& store, GroupId group, NodeId heir, Instant now) {
+  [[nodiscard]] HandoverState begin(coherence::HomeStore& store, GroupId group, NodeId heir,
+                                    Instant now) {
     if (store.unsaved(group) == 0) {
-      return Step::kReady;
+      return HandoverState::kReady;
     }
     if (is_saving()) {
-      return Step::kSaving;
+      return HandoverState::kSaving;
     }
     if (now < again_) {
-      return Step::kRefused;
+      return HandoverState::kRefused;
     }
     store.hand_over(group, true);
     heir_ = heir;
     until_ = now + kTimeout;
-    return Step::kSaving;
+    return HandoverState::kSaving;
   }
 
   // Returns the next leader once the group's write-back caches have no unsaved values, so that the
@@ -80,25 +81,25 @@ class Group;
 class PeerOutboxes;
 class Replicas;
 class Requests;
-class Turns;
+class TurnScheduler;
 
-class NodeCache final : private CachingPorts {
+class NodeCache final : private CacheProtocolHost {
  public:
-  struct Parts {
+  struct Dependencies {
     Replicas& replicas;
     Requests& requests;
     PeerOutboxes& outboxes;
-    Turns& turns;
+    TurnScheduler& turns;
     const Status& failure;  // the node's fatal disk error, if it has had one
   };
 
-  NodeCache(Context& context, const Parts& parts, state::Proposer& proposer,
+  NodeCache(Context& context, const Dependencies& parts, state::Proposer& proposer,
             const state::Registry& registry, uint64_t incarnation);
 
   // Creates the gate that delays the writes of `group` until cached copies are invalidated. The
   // group's constructor calls this function, which therefore must not use the group yet.
   [[nodiscard]] std::unique_ptr<CacheGate> make_gate(Group& group);
-  [[nodiscard]] Caching& protocol() { return caching_; }
+  [[nodiscard]] CacheProtocol& protocol() { return caching_; }
 
  private:
   bool is_certain(GroupId id) override;
@@ -109,13 +110,13 @@ class NodeCache final : private CachingPorts {
   bool leads(GroupId id) const override;
   bool knows_earlier_leaders(GroupId id) override;
   bool may_be_kept(GroupId id) override;
-  coherence::Place place_of(GroupId id, uint32_t region) const override;
+  coherence::RegionEpoch place_of(GroupId id, uint32_t region) const override;
   Instant now() const override { return context_.clock.now(); }
   Stamp wall() const override { return context_.clock.wall(); }
 
   Context& context_;
-  const Parts parts_;
-  Caching caching_;
+  const Dependencies parts_;
+  CacheProtocol caching_;
 };
 
 }  // namespace quorate::node

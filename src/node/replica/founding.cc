@@ -11,11 +11,15 @@
 namespace quorate::node {
 namespace {
 
-enum class Stage : uint8_t { kNew, kLived, kFounded };  // the numbers are part of the protocol
+enum class BootstrapStage : uint8_t {
+  kNew,
+  kLived,
+  kFounded
+};  // the numbers are part of the protocol
 
 }  // namespace
 
-Status Founding::begin(bool groups_unknown, Instant now) {
+Status Bootstrapper::begin(bool groups_unknown, Instant now) {
   if (options_.initial.empty()) {
     return Status::success();  // joins an existing cluster: placement will ask for replicas
   }
@@ -47,18 +51,18 @@ Status Founding::begin(bool groups_unknown, Instant now) {
   return Status::success();
 }
 
-void Founding::tick(Instant now) {
+void Bootstrapper::tick(Instant now) {
   if (is_pending_ && founds_alone_at_.has_value() && now >= *founds_alone_at_) {
     found();
   }
 }
 
-std::string Founding::stage() const {
-  Stage stage = Stage::kNew;
+std::string Bootstrapper::stage() const {
+  BootstrapStage stage = BootstrapStage::kNew;
   if (has_lived_) {
-    stage = Stage::kLived;
+    stage = BootstrapStage::kLived;
   } else if (has_founded()) {
-    stage = Stage::kFounded;
+    stage = BootstrapStage::kFounded;
   }
   std::string bytes;
   Writer writer(bytes);
@@ -71,26 +75,27 @@ std::string Founding::stage() const {
 // Returns true if the groups that this node created at bootstrap are durable. Only then may it tell
 // its peers that it has them (the stage "founded"), because a restart could otherwise lose them. A
 // node without replicas has nothing to make durable.
-bool Founding::has_founded() const {
+bool Bootstrapper::has_founded() const {
   return !is_pending_ && (storage_.identity().established || !site_.has_replicas());
 }
 
 // Peers repeat their bootstrap stage with each heartbeat. So if a disk write fails here, the next
 // heartbeat simply causes a retry.
-void Founding::on_stage(NodeId from, std::string_view bytes) {
+void Bootstrapper::on_stage(NodeId from, std::string_view bytes) {
   Reader reader(bytes);
-  const auto stage = static_cast<Stage>(reader.u8());
-  const bool lived = stage == Stage::kLived;
+  const auto stage = static_cast<BootstrapStage>(reader.u8());
+  const bool lived = stage == BootstrapStage::kLived;
   const uint64_t partitions = reader.varint();
   const uint64_t groups = reader.varint();
   const bool founder = std::any_of(options_.initial.begin(), options_.initial.end(),
                                    [from](const Peer& peer) { return peer.id == from; });
-  if ((!is_pending_ && !awaits_founders()) || (!lived && !founder) || stage > Stage::kFounded ||
-      !reader.done() || partitions == 0 || partitions > groups || groups > kSlots) {
+  if ((!is_pending_ && !awaits_founders()) || (!lived && !founder) ||
+      stage > BootstrapStage::kFounded || !reader.done() || partitions == 0 ||
+      partitions > groups || groups > kSlots) {
     return;
   }
   if (!is_pending_) {
-    if (has_founded() && (lived || (stage == Stage::kFounded && all_are_ready(from)))) {
+    if (has_founded() && (lived || (stage == BootstrapStage::kFounded && all_are_ready(from)))) {
       // Every node needs a replica of the meta group. Create it now if this node is not one of that
       // group's initial voters.
       has_lived_ = site_.join();
@@ -100,7 +105,7 @@ void Founding::on_stage(NodeId from, std::string_view bytes) {
   if (lived) {
     founds_alone_at_.reset();
   }
-  if (!agree_on_size(stage != Stage::kNew, static_cast<uint32_t>(groups),
+  if (!agree_on_size(stage != BootstrapStage::kNew, static_cast<uint32_t>(groups),
                      static_cast<uint32_t>(partitions))) {
     return;
   }
@@ -123,7 +128,7 @@ void Founding::on_stage(NodeId from, std::string_view bytes) {
   }
 }
 
-bool Founding::all_are_ready(NodeId founder) {
+bool Bootstrapper::all_are_ready(NodeId founder) {
   if (std::find(ready_.begin(), ready_.end(), founder) == ready_.end()) {
     ready_.push_back(founder);
   }
@@ -134,7 +139,7 @@ bool Founding::all_are_ready(NodeId founder) {
 // look for the same key in different groups. If the peer has already created its groups, this node
 // adopts the peer's counts. Until then, the largest configured counts among the initial nodes win.
 // Returns false if the counts cannot be written to disk.
-bool Founding::agree_on_size(bool has_groups, uint32_t groups, uint32_t partitions) {
+bool Bootstrapper::agree_on_size(bool has_groups, uint32_t groups, uint32_t partitions) {
   if (!has_groups && size_is_final_) {
     return true;
   }
@@ -154,7 +159,7 @@ bool Founding::agree_on_size(bool has_groups, uint32_t groups, uint32_t partitio
   return true;
 }
 
-std::vector<NodeId> Founding::awaited() const {
+std::vector<NodeId> Bootstrapper::awaited() const {
   std::vector<NodeId> silent;
   for (const Peer& peer : options_.initial) {
     if (awaits_founders() && peer.id != options_.id &&
@@ -165,7 +170,7 @@ std::vector<NodeId> Founding::awaited() const {
   return silent;
 }
 
-std::optional<meta::Bootstrap> Founding::first_map() const {
+std::optional<meta::Bootstrap> Bootstrapper::first_map() const {
   if (options_.initial.empty()) {
     return std::nullopt;
   }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Founding: bootstraps a new cluster, and lets a node with an empty directory distinguish a new
+// Bootstrapper: bootstraps a new cluster, and lets a node with an empty directory distinguish a new
 // cluster from one that has already run.
 //
 // The initial nodes of a cluster (its "founders") may vote at once, although they start with empty
@@ -41,10 +41,10 @@
 
 namespace quorate::node {
 
-class Founding {
+class Bootstrapper {
  public:
   // The interface to the replicas of this node.
-  class Site {
+  class ReplicaHost {
    public:
     [[nodiscard]] virtual bool has_replicas() const = 0;
     virtual void destroy_all() = 0;
@@ -56,12 +56,13 @@ class Founding {
     [[nodiscard]] virtual bool join() = 0;
 
    protected:
-    ~Site() = default;
+    ~ReplicaHost() = default;
   };
 
   // All nodes must use the same numbers of groups and partitions. `resized` is called when this
   // node has changed its own numbers to match those of the others.
-  Founding(const Options& options, Storage& storage, Site& site, UniqueFunction<void()> resized)
+  Bootstrapper(const Options& options, Storage& storage, ReplicaHost& site,
+               UniqueFunction<void()> resized)
       : options_(options), storage_(storage), site_(site), resized_(std::move(resized)) {}
 
   // Starts the bootstrap. Called at startup if the data directory does not yet belong to a running
@@ -100,7 +101,7 @@ class Founding {
 
   const Options& options_;
   Storage& storage_;
-  Site& site_;
+  ReplicaHost& site_;
   UniqueFunction<void()> resized_;
   std::vector<NodeId> ready_;   // founders that have reached this node's stage
   bool is_pending_ = false;     // this node waits for the other founders and has no groups yet

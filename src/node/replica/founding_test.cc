@@ -123,7 +123,7 @@ TEST(bootstrap, succeeds_whenever_any_node_is_partitioned_or_loses_power) {
 }
 
 // One founder of two, without replicas or a network.
-class FoundingAlone : public OnePart, public Founding::Site {
+class FoundingAlone : public OnePart, public Bootstrapper::ReplicaHost {
  protected:
   void SetUp() override {
     options_.initial.push_back({NodeId(2), "", "", ""});
@@ -137,7 +137,7 @@ class FoundingAlone : public OnePart, public Founding::Site {
 
   std::string done_;
   Storage storage_{own_disk_, context_};
-  Founding founding_{options_, storage_, *this, [this] { done_ += "resized "; }};
+  Bootstrapper founding_{options_, storage_, *this, [this] { done_ += "resized "; }};
 };
 
 TEST_F(FoundingAlone, replicas_start_once_all_initial_members_have_persisted_them) {

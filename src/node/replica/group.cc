@@ -43,7 +43,7 @@ state::BatchCommand command_at(const raft::Entry& entry, uint32_t position) {
 }  // namespace
 
 Group::Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state,
-             Wiring wiring)
+             Dependencies wiring)
     : context_(wiring.log.context),
       owner_(wiring.owner),
       turns_(wiring.turns),
@@ -352,7 +352,7 @@ void Group::learn_completion_mark(Instant now) {
   if (leads()) {
     guard_.mark().learn(raft().last_index());
   } else if (guard_.mark().wants_to_learn() && !raft().leader().none()) {
-    const auto ignore = [](const Status&, std::string_view, const state::Origin&) {};
+    const auto ignore = [](const Status&, std::string_view, const state::AnswerOrigin&) {};
     queries_.add({state::ServiceId::kNode, {}, ignore, now, now + kTimeout},
                  {state::Consistency::kFollower, {}});
   }
@@ -540,7 +540,7 @@ bool Group::apply_entry(const raft::Entry& entry) {
   if (is_watched && state_.is_between_entries() && halt_before(entry)) {
     return false;
   }
-  const CrashGuard::Scope scope(guard_, entry.index);
+  const CrashGuard::ApplyScope scope(guard_, entry.index);
   state_.begin_entry(entry);
   state::AnswerSink* const proposers = writes_.begin_entry(entry);
   const Status status =
@@ -623,7 +623,7 @@ bool Group::halt_before(const raft::Entry& entry) {
 }
 
 void Group::halt_after_crashes(const raft::Entry& entry) {
-  const CrashFile::Record& record = guard_.crashes();
+  const CrashFile::CrashRecord& record = guard_.crashes();
   const CommandId suspect = guard_.suspect().value();
   const state::BatchCommand command = command_at(entry, record.command);
   std::string why = "the node crashed " + std::to_string(record.crashes) +
@@ -640,7 +640,7 @@ void Group::halt_after_crashes(const raft::Entry& entry) {
   if (const Status status = check_never_completed(suspect); !status.ok()) {
     why += ". It cannot be skipped, because this node " + status.message();
   } else {
-    why += ". Its skip file is named " + Skip::file_of(suspect);
+    why += ". Its skip file is named " + SkippedCommand::file_of(suspect);
   }
   halt(why);
 }
@@ -702,15 +702,15 @@ void Group::on_restored(const raft::SnapshotMeta& meta, Stamp stamp, const Statu
 
 // ---- followers compare their machines with the leader's -----------------------------------------
 
-std::optional<StateMark> Group::state_mark() {
+std::optional<StateDigest> Group::state_mark() {
   if (!leads() || !state_.is_whole() || !state_.is_between_entries() ||
       !state_check_.is_due(applied())) {
     return std::nullopt;
   }
-  return StateMark{raft().term(), raft().last_index(), applied(), machine().digest()};
+  return StateDigest{raft().term(), raft().last_index(), applied(), machine().digest()};
 }
 
-void Group::on_state_mark(const StateMark& mark, NodeId from) {
+void Group::on_state_mark(const StateDigest& mark, NodeId from) {
   if (leads() || mark.term != raft().term() || raft().leader() != from) {
     return;
   }
@@ -734,7 +734,7 @@ void Group::compare_state() {
 
 // ---- StateCheck ---------------------------------------------------------------------------------
 
-std::string encode(const StateMark& mark) {
+std::string encode(const StateDigest& mark) {
   std::string bytes;
   Writer writer(bytes);
   writer.id(mark.term);
@@ -744,7 +744,7 @@ std::string encode(const StateMark& mark) {
   return bytes;
 }
 
-bool decode(std::string_view bytes, StateMark& mark) {
+bool decode(std::string_view bytes, StateDigest& mark) {
   Reader reader(bytes);
   mark.term = reader.id<Term>();
   mark.last = reader.id<Index>();
@@ -764,7 +764,7 @@ bool StateCheck::is_due(Index applied) {
   return true;
 }
 
-bool StateCheck::expect(const StateMark& mark) {
+bool StateCheck::expect(const StateDigest& mark) {
   expected_ = mark;
   return mark.last >= recovered_;
 }

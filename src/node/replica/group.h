@@ -1,11 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
 // Group: one replica on this node. It drives raft::Node and the GroupMachine, which do no I/O
-// themselves. Its components (GroupLog, GroupState, Writes, Queries, Expiry) own the state, and the
-// Group passes events between them.
+// themselves. Its components (GroupLog, GroupState, Writes, Queries, ExpiryDriver) own the state,
+// and the Group passes events between them.
 //
 //   commands --> Writes ---\                 /--> messages (PeerOutboxes)
 //   messages ---------------+--> GroupLog --+---> entries (WAL) --> on_persisted() --> messages
-//   time ------> Expiry ---/                 \--> commit --> GroupState --> answers, Queries
+//   time ------> ExpiryDriver ---/                 \--> commit --> GroupState --> answers, Queries
 //
 // Everything runs on the node's event loop. Inputs only mark the group as dirty; work() then runs
 // once per iteration of the loop (a "turn") and does all pending work. A callback may re-enter with
@@ -82,15 +82,15 @@ struct PausedCommand {
 //   mark = term varint, last index varint, applied index varint, digest u64
 
 // The digest of the leader's state at index `applied`. The leader's log ends at `last`.
-struct StateMark {
+struct StateDigest {
   Term term;
   Index last;
   Index applied;
   uint64_t digest = 0;
 };
 
-[[nodiscard]] std::string encode(const StateMark& mark);
-[[nodiscard]] bool decode(std::string_view bytes, StateMark& mark);
+[[nodiscard]] std::string encode(const StateDigest& mark);
+[[nodiscard]] bool decode(std::string_view bytes, StateDigest& mark);
 
 class StateCheck {
  public:
@@ -101,8 +101,8 @@ class StateCheck {
   explicit StateCheck(Index recovered) : recovered_(recovered) {}
 
   // ---- leader -----------------------------------------------------------------------------------
-  // Returns true if the leader should now send its digest (a StateMark) to a follower, because the
-  // state has changed or because repeat() was called.
+  // Returns true if the leader should now send its digest (a StateDigest) to a follower, because
+  // the state has changed or because repeat() was called.
   [[nodiscard]] bool is_due(Index applied);
   // Makes the leader send its digest a few more times even if the state is unchanged, because a
   // follower may have restarted.
@@ -112,7 +112,7 @@ class StateCheck {
   // Saves the leader's digest, to be compared when this replica has applied the same index. Returns
   // false if the leader has lost committed entries: its log ends before the commit index that this
   // replica found on disk at startup.
-  [[nodiscard]] bool expect(const StateMark& mark);
+  [[nodiscard]] bool expect(const StateDigest& mark);
   [[nodiscard]] bool waits_for(Index applied) const { return expected_.applied == applied; }
   // Compares `digest` with the leader's digest that expect() has saved. REQUIRES: waits_for() is
   // true for the digest's index.
@@ -124,22 +124,22 @@ class StateCheck {
   const Index recovered_;
   Index told_;
   int repeats_ = kRepeats;
-  StateMark expected_;  // `applied` is zero if no mark is pending
+  StateDigest expected_;  // `applied` is zero if no mark is pending
   bool was_equal_ = false;
 };
 
 // The initial state of a replica: its recovered log, and the state machine and timestamp restored
 // from the snapshot that precedes this log.
 struct ReplicaState {
-  raft::Restored log;
+  raft::RestoredState log;
   std::unique_ptr<state::GroupMachine> machine;
   Stamp stamp;
 };
 
-class Group final : public Ticked, private GroupTurn, private SnapshotInstaller::Owner {
+class Group final : public Tickable, private GroupTurn, private SnapshotInstaller::Delegate {
  public:
   // Receives the events that concern more than this group.
-  class Owner {
+  class Delegate {
    public:
     // Called when the role, leader, term or configuration of the group has changed.
     virtual void on_group_changed(Group& group) = 0;
@@ -148,21 +148,21 @@ class Group final : public Ticked, private GroupTurn, private SnapshotInstaller:
     virtual void on_halted(GroupId id, const std::string& why) = 0;
 
    protected:
-    ~Owner() = default;
+    ~Delegate() = default;
   };
   // References to the rest of the node. Each component of the group receives only the references
   // that it needs.
-  struct Wiring {
-    Owner& owner;
-    GroupLog::Parts log;
-    Turns& turns;
+  struct Dependencies {
+    Delegate& owner;
+    GroupLog::Dependencies log;
+    TurnScheduler& turns;
     const Peers& peers;
     RequestRouter& router;
     UniqueFunction<std::unique_ptr<CacheGate>(Group&)> make_gate;
   };
 
   Group(GroupId id, uint64_t birth, const raft::Options& options, ReplicaState state,
-        Wiring wiring);
+        Dependencies wiring);
   ~Group() override;
 
   // ---- inputs -----------------------------------------------------------------------------------
@@ -205,9 +205,9 @@ class Group final : public Ticked, private GroupTurn, private SnapshotInstaller:
 
   // On a leader, returns the state digest that followers compare with their own (see StateCheck),
   // or nothing if no comparison is due.
-  [[nodiscard]] std::optional<StateMark> state_mark();
+  [[nodiscard]] std::optional<StateDigest> state_mark();
   void repeat_state_mark() { state_check_.repeat(); }
-  void on_state_mark(const StateMark& mark, NodeId from);
+  void on_state_mark(const StateDigest& mark, NodeId from);
 
   // ---- time -------------------------------------------------------------------------------------
   void tick(Instant now) override;
@@ -231,7 +231,7 @@ class Group final : public Ticked, private GroupTurn, private SnapshotInstaller:
   static constexpr int kFetchSteps = 7;
   static constexpr int kFetchToApply = 2;  // the first step that prefetches for apply_committed()
   void fetch_ahead(int step);
-  bool waits = false;  // set by Turns while the group's proposals are held back
+  bool waits = false;  // set by TurnScheduler while the group's proposals are held back
 
   // ---- parts and views --------------------------------------------------------------------------
   [[nodiscard]] GroupLog& log() { return log_; }
@@ -255,7 +255,7 @@ class Group final : public Ticked, private GroupTurn, private SnapshotInstaller:
   // The implementation of GroupTurn.
   void mark_dirty() override { turns_.mark_dirty(*this); }
   [[nodiscard]] bool hold() override { return turns_.hold(*this); }
-  [[nodiscard]] Rounds& rounds() override { return turns_.rounds(); }
+  [[nodiscard]] ProposalRounds& rounds() override { return turns_.rounds(); }
 
   void step_from(NodeId from, raft::Message message, Instant now);
   void after_step();
@@ -278,15 +278,15 @@ class Group final : public Ticked, private GroupTurn, private SnapshotInstaller:
   }
 
   Context& context_;
-  Owner& owner_;
-  Turns& turns_;
+  Delegate& owner_;
+  TurnScheduler& turns_;
   Storage& storage_;
   RequestRouter& router_;
   GroupLog log_;
   GroupState state_;
   CrashGuard guard_;
   const std::unique_ptr<CacheGate> gate_;
-  Expiry expiry_;
+  ExpiryDriver expiry_;
   Queries queries_;
   Writes writes_;
   StateCheck state_check_;

@@ -13,7 +13,7 @@ TEST(listeners, notifications_are_deferred_while_the_group_is_busy_or_no_observe
     void on_applied(GroupId id) override { seen += std::to_string(id.value()); }
     std::string seen;
   } listener;
-  Listeners listeners;
+  ApplyListeners listeners;
   listeners.add(listener);
   listeners.note_applied(GroupId(1));
   listeners.note_applied(GroupId(2));
@@ -28,7 +28,7 @@ TEST(listeners, notifications_are_deferred_while_the_group_is_busy_or_no_observe
 }
 
 TEST(listeners, the_size_is_reported_in_the_order_of_registration) {
-  Listeners listeners;
+  ApplyListeners listeners;
   const int owners[2] = {};
   std::vector<int> called;
   listeners.on_size(&owners[1], [&] { called.push_back(1); });

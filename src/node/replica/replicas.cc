@@ -65,14 +65,14 @@ void Replicas::create(std::span<const GroupId> wanted) {
     return;
   }
   for (const GroupId id : missing) {
-    raft::Restored empty;
+    raft::RestoredState empty;
     empty.tail_suspect = true;
     parts_.turns.mark_dirty(add(id, {std::move(empty), new_machine(id), Stamp()}));
   }
 }
 
 void Replicas::destroy(GroupId id) {
-  Slot& slot = slots_[id.value()];
+  ReplicaSlot& slot = slots_[id.value()];
   if (slot.group == nullptr) {
     return;
   }
@@ -104,7 +104,7 @@ void Replicas::destroy(GroupId id) {
 }
 
 Group& Replicas::add(GroupId id, ReplicaState state) {
-  Slot& slot = slots_[id.value()];
+  ReplicaSlot& slot = slots_[id.value()];
   ASSERT(slot.group == nullptr, "this node already has a replica of the group");
   slot.birth = ++births_;
   slot.group = parts_.host.make_group(id, slot.birth, raft_options(id), std::move(state));
@@ -133,7 +133,7 @@ raft::Options Replicas::raft_options(GroupId id) const {
   result.seed =
       mix64(context_.options.seed ^ (uint64_t{id.value()} << 32) ^ context_.options.id.value());
   // A new or rebuilt replica has no skip file, so it would apply the command.
-  for (const Skip& skip : context_.skips) {
+  for (const SkippedCommand& skip : context_.skips) {
     if (skip.command.group == id) {
       result.withheld.push_back(skip.command.index);
     }
@@ -144,7 +144,7 @@ raft::Options Replicas::raft_options(GroupId id) const {
 // ---- founding -----------------------------------------------------------------------------------
 
 bool Replicas::has_replicas() const {
-  return std::ranges::any_of(slots_, [](const Slot& slot) { return slot.group != nullptr; });
+  return std::ranges::any_of(slots_, [](const ReplicaSlot& slot) { return slot.group != nullptr; });
 }
 
 void Replicas::destroy_all() {
@@ -205,7 +205,7 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
   const wal::Record record{first.index, first.term, static_cast<uint8_t>(first.kind), first.at,
                            first.payload};
   parts_.storage.wal().append(id, &state, {&record, 1});
-  raft::Restored restored;
+  raft::RestoredState restored;
   restored.hard_state = {Term(1), NodeId(), Index(1)};
   restored.last = Index(1);
   restored.terms = {{Index(1), Term(1)}};
@@ -293,7 +293,8 @@ void Replicas::replace_diverged() {
 }
 
 void Replicas::confirm_skip(const CommandId& command) {
-  std::ranges::replace(context_.skips, Skip{command, false}, Skip{command, true});
+  std::ranges::replace(context_.skips, SkippedCommand{command, false},
+                       SkippedCommand{command, true});
 }
 
 void Replicas::retry_halted() {
@@ -330,7 +331,7 @@ std::vector<GroupId> Replicas::replaced() const {
 }
 
 void Replicas::on_state_mark(NodeId from, GroupId id, std::string_view bytes) {
-  StateMark mark;
+  StateDigest mark;
   if (!decode(bytes, mark)) {
     ++context_.counters.messages_bad;
   } else if (Group* const here = find(id); here != nullptr) {
@@ -349,8 +350,8 @@ void Replicas::send_state_marks() {
   }
   marks_at_ = context_.now + kMarksEvery;
   const auto round = static_cast<size_t>(context_.now.nanos() / kMarksEvery.nanos());
-  for (Slot& slot : slots_) {
-    std::optional<StateMark> mark;
+  for (ReplicaSlot& slot : slots_) {
+    std::optional<StateDigest> mark;
     if (slot.group != nullptr) {
       mark = slot.group->state_mark();
     }
@@ -538,13 +539,13 @@ std::vector<GroupId> Replicas::ids() const {
 }
 
 size_t Replicas::led() const {
-  return static_cast<size_t>(std::count_if(slots_.begin(), slots_.end(), [](const Slot& slot) {
-    return slot.group != nullptr && slot.group->leads();
-  }));
+  return static_cast<size_t>(std::count_if(
+      slots_.begin(), slots_.end(),
+      [](const ReplicaSlot& slot) { return slot.group != nullptr && slot.group->leads(); }));
 }
 
 void Replicas::check_invariants() const {
-  for (const Slot& slot : slots_) {
+  for (const ReplicaSlot& slot : slots_) {
     if (slot.group != nullptr) {
       slot.group->raft().check_invariants();
       ASSERT(slot.group->dirty || slot.group->raft().has_ready() ||
@@ -591,9 +592,9 @@ std::vector<raft::Entry> configs_of(const wal::RecoveredGroup& log, Index after)
   return configs;
 }
 
-std::vector<raft::Hole> holes_of(const wal::RecoveredGroup& log, Index after) {
-  std::vector<raft::Hole> holes;
-  for (const wal::Hole& hole : log.holes) {
+std::vector<raft::LogHole> holes_of(const wal::RecoveredGroup& log, Index after) {
+  std::vector<raft::LogHole> holes;
+  for (const wal::LogHole& hole : log.holes) {
     if (hole.last > after) {
       holes.push_back({std::max(hole.first, after.next()), hole.last});
     }
@@ -602,7 +603,7 @@ std::vector<raft::Hole> holes_of(const wal::RecoveredGroup& log, Index after) {
 }
 
 bool is_lost(const wal::RecoveredGroup& log, Index index) {
-  return std::any_of(log.holes.begin(), log.holes.end(), [index](const wal::Hole& hole) {
+  return std::any_of(log.holes.begin(), log.holes.end(), [index](const wal::LogHole& hole) {
     return hole.first <= index && index <= hole.last;
   });
 }
@@ -630,7 +631,7 @@ bool is_only_voter(const raft::Config& config, const Options& options) {
 // in the snapshot or the log.
 bool is_only_voter(const wal::RecoveredGroup& log, const wal::SnapshotStore& snapshots,
                    const Options& options) {
-  raft::Configs configs(Index(), {});
+  raft::ConfigHistory configs(Index(), {});
   const std::vector<wal::SnapshotInfo> all = snapshots.list();
   const auto info = std::find_if(all.begin(), all.end(), [&](const wal::SnapshotInfo& each) {
     return each.group == log.group;
@@ -657,7 +658,7 @@ std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storag
       continue;
     }
     const std::string name = "group " + std::to_string(log.group.value());
-    for (const wal::Hole& hole : std::exchange(log.holes, {})) {
+    for (const wal::LogHole& hole : std::exchange(log.holes, {})) {
       for (Index index = hole.first; index <= hole.last; ++index) {
         wal::Record empty{.index = index, .term = term_at(log, index), .at = {}, .payload = {}};
         if (index == Index(1)) {  // entry 1 must name the members
@@ -707,9 +708,9 @@ Status explained(const Status& refused, GroupId id, env::Disk& disk, const std::
 }
 
 // Creates replicas from the recovered logs and snapshots.
-class Loader {
+class ReplicaLoader {
  public:
-  Loader(env::Disk& disk, const RecoveryParts& parts)
+  ReplicaLoader(env::Disk& disk, const RecoveryDependencies& parts)
       : disk_(disk),
         options_(parts.context.options),
         storage_(parts.storage),
@@ -729,13 +730,13 @@ class Loader {
   const Options& options_;
   Storage& storage_;
   Replicas& replicas_;
-  Founding& founding_;
-  Turns& turns_;
+  Bootstrapper& founding_;
+  TurnScheduler& turns_;
   uint64_t snapshot_bytes_ = 0;  // the total size of all groups' snapshots, for progress reports
   uint64_t restored_bytes_ = 0;
 };
 
-Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
+Status ReplicaLoader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
   std::map<GroupId, wal::SnapshotInfo> snapshots;
   for (wal::SnapshotInfo& info : storage_.snapshots().list()) {
     const GroupId group = info.group;
@@ -790,12 +791,13 @@ Status Loader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
   return storage_.set_suspects(suspects, true);
 }
 
-Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInfo* snapshot) {
+Status ReplicaLoader::load_group(const wal::RecoveredGroup& log,
+                                 const wal::SnapshotInfo* snapshot) {
   if (log.group.value() > storage_.identity().groups) {
     return Status(Code::kCorrupted, "the log mentions group " + std::to_string(log.group.value()) +
                                         ", which this cluster does not have");
   }
-  raft::Restored restored;
+  raft::RestoredState restored;
   restored.hard_state = hard_state_of(log.state);
   restored.tail_suspect =
       log.tail_suspect || std::binary_search(storage_.identity().suspects.begin(),
@@ -863,7 +865,7 @@ Status Loader::load_group(const wal::RecoveredGroup& log, const wal::SnapshotInf
 
 // Removes what is left of a replica whose snapshot is lost, so that the leader sends a new
 // snapshot.
-void Loader::discard_group(const wal::RecoveredGroup& log) {
+void ReplicaLoader::discard_group(const wal::RecoveredGroup& log) {
   storage_.note("group " + std::to_string(log.group.value()) +
                 " lost its snapshot and will be brought up to date by its leader");
   storage_.wal().remove_group(log.group);
@@ -874,7 +876,7 @@ void Loader::discard_group(const wal::RecoveredGroup& log) {
   storage_.wal().append(log.group, &kept, {});
 }
 
-Status Loader::restore_machine(GroupId id, state::GroupMachine& machine, Stamp& stamp) {
+Status ReplicaLoader::restore_machine(GroupId id, state::GroupMachine& machine, Stamp& stamp) {
   constexpr size_t kPieceBytes = 1024 * 1024;
   constexpr size_t kStampBytes = 8;
   Result<std::unique_ptr<wal::SnapshotReader>> reader = storage_.snapshots().newest(id);
@@ -904,7 +906,7 @@ Status Loader::restore_machine(GroupId id, state::GroupMachine& machine, Stamp& 
 
 }  // namespace
 
-Status recover(const World& world, const RecoveryParts& parts) {
+Status recover(const Environment& world, const RecoveryDependencies& parts) {
   Storage& storage = parts.storage;
   RETURN_IF_ERROR(storage.open_identity());
   parts.context.active_level = storage.identity().level;
@@ -940,7 +942,7 @@ Status recover(const World& world, const RecoveryParts& parts) {
   if (storage.identity().established) {
     on_progress("checking snapshots", 0, 1);
   }
-  Result<wal::Wal::Opened> opened = storage.open_log(world.clock, wal_options);
+  Result<wal::Wal::OpenResult> opened = storage.open_log(world.clock, wal_options);
   RETURN_IF_ERROR(opened);
   parts.replicas.make_room(storage.identity().groups);
   if (world.disk.open(kLossAccepted, env::OpenMode::kRead).ok()) {
@@ -951,7 +953,7 @@ Status recover(const World& world, const RecoveryParts& parts) {
     RETURN_IF_ERROR(storage.set_suspects(settled, false));
     RETURN_IF_ERROR(world.disk.remove(kLossAccepted));
   }
-  RETURN_IF_ERROR(Loader(world.disk, parts).load_groups(std::move(opened->groups)));
+  RETURN_IF_ERROR(ReplicaLoader(world.disk, parts).load_groups(std::move(opened->groups)));
   if (!storage.identity().established) {
     return parts.founding.begin(opened->groups_unknown, parts.context.clock.now());
   }

@@ -26,10 +26,10 @@
 
 namespace quorate::node {
 
-class Replicas final : public Founding::Site, public Group::Owner {
+class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate {
  public:
   // The interface to the node, which creates Group objects and is notified of their changes.
-  class Host {
+  class Delegate {
    public:
     [[nodiscard]] virtual std::unique_ptr<Group> make_group(GroupId id, uint64_t birth,
                                                             const raft::Options& options,
@@ -44,20 +44,20 @@ class Replicas final : public Founding::Site, public Group::Owner {
     virtual void on_founded_late(GroupId id) = 0;
 
    protected:
-    ~Host() = default;
+    ~Delegate() = default;
   };
-  struct Parts {
-    Host& host;
+  struct Dependencies {
+    Delegate& host;
     const state::Registry& registry;
     Storage& storage;
-    Founding& founding;
+    Bootstrapper& founding;
     const Peers& peers;
     PeerOutboxes& outboxes;
-    Turns& turns;
-    Ticks& ticks;
+    TurnScheduler& turns;
+    Ticker& ticks;
   };
 
-  Replicas(Context& context, const Parts& parts) : context_(context), parts_(parts) {}
+  Replicas(Context& context, const Dependencies& parts) : context_(context), parts_(parts) {}
   Replicas(const Replicas&) = delete;
   Replicas& operator=(const Replicas&) = delete;
 
@@ -115,7 +115,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
   // Like find() above, but only for the replica with the unique number `birth`. Returns null if
   // that replica was destroyed, even if the group has a newer replica here.
   [[nodiscard]] Group* find(GroupId id, uint64_t birth) const {
-    const Slot& slot = slots_[id.value()];
+    const ReplicaSlot& slot = slots_[id.value()];
     if (slot.birth != birth) {
       return nullptr;
     }
@@ -123,7 +123,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
   }
   template <class Visit>
   void for_each(const Visit& visit) {
-    for (const Slot& slot : slots_) {
+    for (const ReplicaSlot& slot : slots_) {
       if (slot.group != nullptr) {
         visit(*slot.group);
       }
@@ -142,7 +142,7 @@ class Replicas final : public Founding::Site, public Group::Owner {
   }
   // The groups whose local replica has stopped applying its log after an error, with the reason.
   [[nodiscard]] const std::map<GroupId, std::string>& halted() const { return halted_; }
-  [[nodiscard]] const std::vector<Skip>& skips() const { return context_.skips; }
+  [[nodiscard]] const std::vector<SkippedCommand>& skips() const { return context_.skips; }
   // Returns an error for the group's clients if the local replica is halted because a log entry
   // crashes the node, and no other replica has become the leader in time.
   [[nodiscard]] Status check_not_halted(GroupId id) const;
@@ -156,18 +156,18 @@ class Replicas final : public Founding::Site, public Group::Owner {
   void check_invariants() const;
 
  private:
-  struct Slot {
+  struct ReplicaSlot {
     std::unique_ptr<Group> group;
     uint64_t birth = 0;  // identifies the group's latest replica, even after it is destroyed
     NodeId leader = {};  // the last known leader
   };
 
-  // The implementation of Group::Owner.
+  // The implementation of Group::Delegate.
   void on_group_changed(Group& group) override;
   void on_diverged(Group& group) override;
   void on_halted(GroupId id, const std::string& why) override { halted_[id] = why; }
 
-  // The implementation of Founding::Site.
+  // The implementation of Bootstrapper::ReplicaHost.
   [[nodiscard]] bool has_replicas() const override;
   void destroy_all() override;
   void found(bool is_late) override;
@@ -180,8 +180,8 @@ class Replicas final : public Founding::Site, public Group::Owner {
   [[nodiscard]] raft::Options raft_options(GroupId id) const;
 
   Context& context_;
-  const Parts parts_;
-  std::vector<Slot> slots_;  // by group number
+  const Dependencies parts_;
+  std::vector<ReplicaSlot> slots_;  // by group number
   uint64_t births_ = 0;
   // Replicas whose removal is durable, each as its group and its unique number (`birth`).
   // trust_recovered() takes them off the stored list of replicas that may have lost data.
@@ -210,19 +210,19 @@ class Replicas final : public Founding::Site, public Group::Owner {
 //                                             until a leader has brought it up to date
 
 class Replicas;
-class Turns;
+class TurnScheduler;
 
-struct RecoveryParts {
+struct RecoveryDependencies {
   Context& context;
   Storage& storage;
   Replicas& replicas;
-  Founding& founding;
-  Turns& turns;
-  Ticks& ticks;
+  Bootstrapper& founding;
+  TurnScheduler& turns;
+  Ticker& ticks;
 };
 
 // Opens the storage, and adds a replica for each stored group. Blocks until all their state
 // machines are rebuilt.
-[[nodiscard]] Status recover(const World& world, const RecoveryParts& parts);
+[[nodiscard]] Status recover(const Environment& world, const RecoveryDependencies& parts);
 
 }  // namespace quorate::node

@@ -300,7 +300,7 @@ void SnapshotSender::serve(const raft::SnapshotRead& read, Instant now) {
 // Returns true if this replica has skipped a command since the snapshot. Raft withholds that entry
 // from followers, so the snapshot is of no use to them.
 bool SnapshotSender::precedes_skip(Index snapshot) const {
-  return std::ranges::any_of(context_.skips, [&](const Skip& skip) {
+  return std::ranges::any_of(context_.skips, [&](const SkippedCommand& skip) {
     const Index index = skip.command.index;
     return skip.command.group == log_.id() && snapshot < index && index <= state_.applied();
   });

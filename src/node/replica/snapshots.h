@@ -114,7 +114,7 @@ class SnapshotSender : private SnapshotJob {
 
 class SnapshotInstaller : private SnapshotJob {
  public:
-  class Owner {
+  class Delegate {
    public:
     // Must abort any long command that has yielded to the event loop midway. Called before the
     // snapshot replaces the state machine.
@@ -125,10 +125,10 @@ class SnapshotInstaller : private SnapshotJob {
                              const Status& restored) = 0;
 
    protected:
-    ~Owner() = default;
+    ~Delegate() = default;
   };
 
-  SnapshotInstaller(const SnapshotJob& job, SnapshotTaker& taker, Owner& owner)
+  SnapshotInstaller(const SnapshotJob& job, SnapshotTaker& taker, Delegate& owner)
       : SnapshotJob(job), taker_(taker), owner_(owner) {}
   ~SnapshotInstaller();
   void store(raft::SnapshotWrite&& write);
@@ -150,7 +150,7 @@ class SnapshotInstaller : private SnapshotJob {
   void finish(const Status& restored);
 
   SnapshotTaker& taker_;
-  Owner& owner_;
+  Delegate& owner_;
   std::unique_ptr<wal::SnapshotReader> reader_;
   bool storing_ = false;    // a piece is being written
   bool finishing_ = false;  // the last piece is being written

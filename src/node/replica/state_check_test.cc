@@ -11,14 +11,14 @@ namespace {
 
 using Verdict = StateCheck::Verdict;
 
-StateMark mark(uint64_t applied, uint64_t digest) {
+StateDigest mark(uint64_t applied, uint64_t digest) {
   return {Term(3), Index(applied), Index(applied), digest};
 }
 
 TEST(state_check, a_digest_message_round_trips_and_arbitrary_bytes_are_handled_safely) {
-  const StateMark sent{Term(3), Index(300), Index(299), 0x123456789abcdef0};
+  const StateDigest sent{Term(3), Index(300), Index(299), 0x123456789abcdef0};
   const std::string bytes = encode(sent);
-  StateMark got;
+  StateDigest got;
   ASSERT_TRUE(decode(bytes, got));
   EXPECT_EQ(encode(got), bytes);
   Prng prng(testing::seed(1));

@@ -31,12 +31,12 @@ void prefetch_for_apply(const std::vector<Group*>& groups, size_t i) {
 
 }  // namespace
 
-Turns::~Turns() {
+TurnScheduler::~TurnScheduler() {
   lifetime_.end();
   context_.timer.cancel(hold_timer_);
 }
 
-void Turns::schedule() {
+void TurnScheduler::schedule() {
   if (!is_scheduled_) {
     is_scheduled_ = true;
     context_.timer.defer(lifetime_.guard([this] {
@@ -46,7 +46,7 @@ void Turns::schedule() {
   }
 }
 
-void Turns::mark_dirty(Group& group) {
+void TurnScheduler::mark_dirty(Group& group) {
   if (!group.gets_ticks()) {
     parts_.ticks.activate(group);
   }
@@ -57,14 +57,14 @@ void Turns::mark_dirty(Group& group) {
   }
 }
 
-void Turns::note_restored(Group& group) {
+void TurnScheduler::note_restored(Group& group) {
   parts_.listeners.note_applied(group.id());
   mark_dirty(group);
 }
 
 // A loop may be iterating over turning_, settling_ or again_. So the group is replaced by null in
 // these lists instead of being erased.
-void Turns::forget(Group& group) {
+void TurnScheduler::forget(Group& group) {
   std::erase(dirty_, &group);
   parts_.ticks.deactivate(group);
   std::erase(held_, &group);
@@ -76,7 +76,7 @@ void Turns::forget(Group& group) {
 // `crowded` means that the busy groups do not all fit into the CPU caches. They are then processed
 // a few at a time (a block), and each block is finished while it is still cached. Otherwise all
 // groups first do their replication work, which peers are waiting for, and only then apply entries.
-void Turns::advance(bool crowded) {
+void TurnScheduler::advance(bool crowded) {
   ASSERT(turning_.empty() && settling_.empty() && again_.empty(), "turns must not nest");
   crowded_ = crowded;
   turning_.swap(dirty_);
@@ -94,7 +94,7 @@ void Turns::advance(bool crowded) {
   crowded_ = false;
 }
 
-void Turns::work(size_t begin, size_t end) {
+void TurnScheduler::work(size_t begin, size_t end) {
   for (size_t i = begin; i < end && parts_.failure.ok(); ++i) {
     prefetch_for_work(turning_.size(), i, [this](size_t n) { return turning_[n]; });
     Group* const group = turning_[i];
@@ -121,7 +121,7 @@ void Turns::work(size_t begin, size_t end) {
   }
 }
 
-void Turns::apply_committed() {
+void TurnScheduler::apply_committed() {
   // Send messages and start the WAL flush first, because other nodes are waiting for them. Only
   // local callers wait for entries to be applied.
   const bool awaited = !crowded_ && parts_.owner.send_and_flush();
@@ -161,7 +161,7 @@ void Turns::apply_committed() {
 // When many groups are busy, they are processed a few at a time. Called after such a block has
 // applied its entries. Their callbacks may have submitted new requests, which are proposed now,
 // while the groups are still in the CPU caches.
-void Turns::go_on() {
+void TurnScheduler::go_on() {
   again_.swap(dirty_);
   for (size_t i = 0; i < again_.size() && parts_.failure.ok(); ++i) {
     Group* const group = again_[i];
@@ -182,7 +182,7 @@ void Turns::go_on() {
   again_.clear();
 }
 
-bool Turns::hold(Group& group) {
+bool TurnScheduler::hold(Group& group) {
   if (crowded_ || (!parts_.flushes.is_worth_waiting_for(context_.now) && !rounds_.holds())) {
     return false;
   }
@@ -192,7 +192,7 @@ bool Turns::hold(Group& group) {
   return true;
 }
 
-void Turns::release_held() {
+void TurnScheduler::release_held() {
   if (held_.empty()) {
     return;
   }
@@ -211,7 +211,7 @@ void Turns::release_held() {
     // The groups in held_ delay their proposals to get larger batches. They wait until the groups
     // that proposed earlier have applied their entries. A group without a quorum never does, so a
     // timer limits the wait.
-    hold_timer_ = context_.timer.start(now + Rounds::kWorthWaiting, [this] {
+    hold_timer_ = context_.timer.start(now + ProposalRounds::kWorthWaiting, [this] {
       hold_timer_ = env::TimerId::kNone;
       release_held();
     });

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Turns: decides which groups do their work and apply their entries in one iteration of the event
-// loop (a "turn"), and in which order.
+// TurnScheduler: decides which groups do their work and apply their entries in one iteration of the
+// event loop (a "turn"), and in which order.
 //
 //   mark_dirty() --> dirty --> work() --> frames and flush --> apply_committed() --> next tick
 //                      ^          \--> hold(): its proposals wait for a flush or a round to end
@@ -11,7 +11,8 @@
 // (docs/decisions/many-groups.md).
 //
 // There is no fixed batching delay. A batch consists of the commands that arrived during the
-// previous sync or, if replication is fast, during the previous replication round (see Rounds).
+// previous sync or, if replication is fast, during the previous replication round (see
+// ProposalRounds).
 //
 // A callback that runs during a turn may destroy any group. The code that destroys a group must
 // call forget(). The loops over groups in this class therefore recheck their list after a callback.
@@ -33,14 +34,14 @@
 
 namespace quorate::node {
 
-// Listeners: the parts of the program that are notified when a group has applied entries, when its
-// role changes, and when the node learns the size of its cluster.
+// ApplyListeners: the parts of the program that are notified when a group has applied entries, when
+// its role changes, and when the node learns the size of its cluster.
 //
 // The first two kinds of event are collected during an iteration of the event loop and reported at
 // its end. So a listener never runs in the middle of a group's work, and the commands that it
 // submits are proposed in the next iteration.
 
-class Listeners {
+class ApplyListeners {
  public:
   void add(state::AppliedListener& listener) { listeners_.push_back(&listener); }
   void remove(state::AppliedListener& listener) { std::erase(listeners_, &listener); }
@@ -104,9 +105,9 @@ class Listeners {
 
 class Group;
 
-class Turns {
+class TurnScheduler {
  public:
-  class Owner {
+  class Delegate {
    public:
     // Runs one iteration of the node's work. The event loop calls it after schedule(), once it has
     // read the available input.
@@ -116,22 +117,22 @@ class Turns {
     virtual bool send_and_flush() = 0;
 
    protected:
-    ~Owner() = default;
+    ~Delegate() = default;
   };
-  struct Parts {
-    Owner& owner;
-    Ticks& ticks;
-    Listeners& listeners;
-    const Flushes& flushes;
+  struct Dependencies {
+    Delegate& owner;
+    Ticker& ticks;
+    ApplyListeners& listeners;
+    const FlushQueue& flushes;
     const Status& failure;  // the node's fatal disk error; no group runs once it is set
   };
 
-  Turns(Context& context, const Parts& parts) : context_(context), parts_(parts) {}
-  ~Turns();
-  Turns(const Turns&) = delete;
-  Turns& operator=(const Turns&) = delete;
+  TurnScheduler(Context& context, const Dependencies& parts) : context_(context), parts_(parts) {}
+  ~TurnScheduler();
+  TurnScheduler(const TurnScheduler&) = delete;
+  TurnScheduler& operator=(const TurnScheduler&) = delete;
 
-  // Asks the event loop to call Owner::turn(), unless that is already scheduled.
+  // Asks the event loop to call Delegate::turn(), unless that is already scheduled.
   void schedule();
   // Schedules a call of the group's work() in the next advance().
   void mark_dirty(Group& group);
@@ -150,7 +151,7 @@ class Turns {
   // Reschedules the groups that hold() has delayed, if the flush or replication round no longer
   // holds them back. Called after each event loop iteration, flush and heartbeat interval.
   void release_held();
-  [[nodiscard]] Rounds& rounds() { return rounds_; }
+  [[nodiscard]] ProposalRounds& rounds() { return rounds_; }
 
   // True if the groups with pending work, plus `more` additional groups, are too many to fit into
   // the CPU caches.
@@ -164,7 +165,7 @@ class Turns {
   void go_on();
 
   Context& context_;
-  const Parts parts_;
+  const Dependencies parts_;
   std::vector<Group*> dirty_;  // the groups whose work() the next advance() calls
   // The groups that advance(), apply_committed() and go_on() are iterating over. An element becomes
   // null if its group is destroyed meanwhile.
@@ -172,7 +173,7 @@ class Turns {
   std::vector<Group*> settling_;
   std::vector<Group*> again_;
   std::vector<Group*> held_;  // groups whose proposals wait for a flush or replication round
-  Rounds rounds_;
+  ProposalRounds rounds_;
   bool is_scheduled_ = false;
   bool crowded_ = false;  // advance() is working in blocks
   env::TimerId hold_timer_ = env::TimerId::kNone;

@@ -10,7 +10,7 @@ namespace {
 
 TEST_F(OneLeader, a_callback_may_destroy_a_group_with_work_in_the_same_loop_iteration) {
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(GroupId(2)); }));
-  propose(kGroup, [this](const Status&, std::string_view, const state::Origin&) {
+  propose(kGroup, [this](const Status&, std::string_view, const state::AnswerOrigin&) {
     node_->replicas().destroy(GroupId(2));
   });
   propose(GroupId(2), noted());

@@ -43,12 +43,12 @@ Duration probe_timeout(const ForwardRoutes& routes) {
 // True for errors that guarantee that nothing was done, so a retry is safe.
 bool may_try_again(Code code) { return code == Code::kNotLeader || code == Code::kUnavailable; }
 
-bool changes(const Forwarded& request) {
+bool changes(const ForwardedRequest& request) {
   return request.kind == ForwardKind::kCommand || request.kind == ForwardKind::kChange;
 }
 
 // True if the group recognises a retry of the request by its idempotency key.
-bool deduplicated(const Forwarded& request) {
+bool deduplicated(const ForwardedRequest& request) {
   return request.session.none() && !request.key.none();
 }
 
@@ -60,7 +60,7 @@ bool deduplicated(const Forwarded& request) {
 //
 // Errors such as kUnavailable would tell the caller that nothing was applied, which may be false.
 // So `done` is wrapped to turn those errors into kUnknownOutcome.
-void put_in_doubt(Forwarded& request) {
+void put_in_doubt(ForwardedRequest& request) {
   if (std::exchange(request.in_doubt, true)) {
     return;
   }
@@ -68,7 +68,7 @@ void put_in_doubt(Forwarded& request) {
     request.key = state::repeated(request.key, request.deadline - request.sent_at);
   }
   request.done = [done = std::move(request.done)](const Status& status, std::string_view answer,
-                                                  const state::Origin& origin) mutable {
+                                                  const state::AnswerOrigin& origin) mutable {
     const Code code = status.code();
     const bool nothing_done = code == Code::kUnavailable || code == Code::kNotLeader ||
                               code == Code::kTimeout || code == Code::kResourceExhausted;
@@ -82,14 +82,14 @@ void put_in_doubt(Forwarded& request) {
 
 }  // namespace
 
-state::Command command_of(const Forwarded& request, Instant now) {
+state::Command command_of(const ForwardedRequest& request, Instant now) {
   return {request.group, request.service,        request.session, request.sequence,
           request.body,  request.deadline - now, request.key,     request.level};
 }
 
-std::unique_ptr<Forwarded> to_forward(const state::Command& command, Instant deadline,
-                                      state::Done done) {
-  auto request = std::make_unique<Forwarded>();
+std::unique_ptr<ForwardedRequest> to_forward(const state::Command& command, Instant deadline,
+                                             state::Done done) {
+  auto request = std::make_unique<ForwardedRequest>();
   request->group = command.group;
   request->service = command.service;
   request->session = command.session;
@@ -103,9 +103,9 @@ std::unique_ptr<Forwarded> to_forward(const state::Command& command, Instant dea
   return request;
 }
 
-std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const state::Query& query, Instant deadline,
-                                      state::Done done) {
-  auto request = std::make_unique<Forwarded>();
+std::unique_ptr<ForwardedRequest> to_forward(ForwardKind kind, const state::Query& query,
+                                             Instant deadline, state::Done done) {
+  auto request = std::make_unique<ForwardedRequest>();
   request->kind = kind;
   request->group = query.group;
   request->service = query.service;
@@ -118,7 +118,7 @@ std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const state::Query& quer
   return request;
 }
 
-std::string encode_request(const Forwarded& request, Duration left) {
+std::string encode_request(const ForwardedRequest& request, Duration left) {
   std::string bytes;
   bytes.reserve(request.body.size() + 40);
   Writer writer(bytes);
@@ -138,9 +138,9 @@ std::string encode_request(const Forwarded& request, Duration left) {
   return bytes;
 }
 
-Result<Forwarded> decode_request(std::string_view bytes, Instant now) {
+Result<ForwardedRequest> decode_request(std::string_view bytes, Instant now) {
   Reader reader(bytes);
-  Forwarded request;
+  ForwardedRequest request;
   const bool version_known = reader.u8() == kForwardVersion;
   const uint8_t kind = reader.u8();
   request.kind = static_cast<ForwardKind>(kind);
@@ -231,7 +231,7 @@ std::optional<std::string_view> decode_question(std::string_view bytes) {
   return reader.rest();
 }
 
-NodeId Targets::of(const Forwarded& request) {
+NodeId TargetSelector::of(const ForwardedRequest& request) {
   const bool may_be_old = request.mode.consistency == state::Consistency::kBounded ||
                           request.mode.consistency == state::Consistency::kEventual;
   // A read that accepts stale data goes to a nearby replica first. Its retries go to the leader.
@@ -258,7 +258,7 @@ NodeId Targets::of(const Forwarded& request) {
 
 // A leader hint that names this node must be stale, or this node would not be forwarding. Such a
 // hint is dropped: a node never forwards to itself, so no response would ever correct it.
-void Targets::learn(GroupId group, NodeId asked, NodeId leader) {
+void TargetSelector::learn(GroupId group, NodeId asked, NodeId leader) {
   if (leader.none() || leader == asked || leader == self_) {
     hints_.erase(group);
   } else if (hints_.size() < limits::kGroupsMax) {
@@ -266,7 +266,7 @@ void Targets::learn(GroupId group, NodeId asked, NodeId leader) {
   }
 }
 
-void Forwarder::start(std::unique_ptr<Forwarded> request) {
+void Forwarder::start(std::unique_ptr<ForwardedRequest> request) {
   if (parked() >= limits::kPendingRequestsMax && !request->is_internal) {
     end(*request, Status(Code::kResourceExhausted, "too many requests are waiting for a leader"));
   } else if (request->kind == ForwardKind::kCommand &&
@@ -277,7 +277,7 @@ void Forwarder::start(std::unique_ptr<Forwarded> request) {
   }
 }
 
-void Forwarder::take_back(std::unique_ptr<Forwarded> request, bool first) {
+void Forwarder::take_back(std::unique_ptr<ForwardedRequest> request, bool first) {
   const GroupId group = request->group;
   stand_in_line(std::move(request), first);
   if (!first) {
@@ -285,7 +285,7 @@ void Forwarder::take_back(std::unique_ptr<Forwarded> request, bool first) {
   }
 }
 
-Forwarder::AttemptResult Forwarder::attempt_once(std::unique_ptr<Forwarded>& request) {
+Forwarder::AttemptResult Forwarder::attempt_once(std::unique_ptr<ForwardedRequest>& request) {
   ++request->attempts;
   if (const Status status = routes_.check_attempt(*request); !status.ok()) {
     request->done(status, {}, {request->group, {}, {}, self_});
@@ -319,7 +319,7 @@ Forwarder::AttemptResult Forwarder::attempt_once(std::unique_ptr<Forwarded>& req
   return AttemptResult::kSent;
 }
 
-void Forwarder::attempt(std::unique_ptr<Forwarded> request) {
+void Forwarder::attempt(std::unique_ptr<ForwardedRequest> request) {
   switch (attempt_once(request)) {
     case AttemptResult::kTaken:
       if (end_probe(*request)) {
@@ -331,8 +331,8 @@ void Forwarder::attempt(std::unique_ptr<Forwarded> request) {
   }
 }
 
-void Forwarder::answered(std::unique_ptr<Forwarded> request, NodeId target, const Status& status,
-                         std::string_view bytes) {
+void Forwarder::answered(std::unique_ptr<ForwardedRequest> request, NodeId target,
+                         const Status& status, std::string_view bytes) {
   const bool was_passed = passed_.erase(request->probe) > 0;
   if (!status.ok()) {
     targets_.forget(request->group);
@@ -381,7 +381,7 @@ void Forwarder::answered(std::unique_ptr<Forwarded> request, NodeId target, cons
   }
 }
 
-void Forwarder::park(std::unique_ptr<Forwarded> request) {
+void Forwarder::park(std::unique_ptr<ForwardedRequest> request) {
   if (request->kind != ForwardKind::kCommand) {
     parked_.push_back(std::move(request));
   } else {
@@ -392,9 +392,9 @@ void Forwarder::park(std::unique_ptr<Forwarded> request) {
 }
 
 // Adds the request to its group's retry queue: at the head if `first` is set, else at the tail.
-void Forwarder::stand_in_line(std::unique_ptr<Forwarded> request, bool first) {
+void Forwarder::stand_in_line(std::unique_ptr<ForwardedRequest> request, bool first) {
   ASSERT(request->kind == ForwardKind::kCommand);
-  Line& line = lines_[request->group];
+  RetryQueue& line = lines_[request->group];
   ++in_lines_;
   if (first) {
     line.waiting.push_front(std::move(request));
@@ -408,7 +408,7 @@ void Forwarder::try_first(GroupId group) {
   if (at == lines_.end() || at->second.probe != 0) {
     return;
   }
-  Line& line = at->second;
+  RetryQueue& line = at->second;
   if (line.waiting.empty()) {
     lines_.erase(at);
     return;
@@ -416,7 +416,7 @@ void Forwarder::try_first(GroupId group) {
   if (holds(group, line)) {
     return;
   }
-  std::unique_ptr<Forwarded> first = std::move(line.waiting.front());
+  std::unique_ptr<ForwardedRequest> first = std::move(line.waiting.front());
   line.waiting.pop_front();
   ASSERT(in_lines_ > 0);
   --in_lines_;
@@ -425,7 +425,7 @@ void Forwarder::try_first(GroupId group) {
   attempt(std::move(first));
 }
 
-bool Forwarder::holds(GroupId group, Line& line) {
+bool Forwarder::holds(GroupId group, RetryQueue& line) {
   if (!routes_.outcome_open(group)) {
     line.held_since = Instant::never();
     return false;
@@ -442,7 +442,7 @@ void Forwarder::follow(GroupId group) {
   ASSERT(at != lines_.end() && at->second.probe == 0);
   at->second.probe = ++probes_;  // blocks try_first() during the loop
   for (size_t left = at->second.waiting.size(); left > 0; --left) {
-    std::unique_ptr<Forwarded> next = std::move(at->second.waiting.front());
+    std::unique_ptr<ForwardedRequest> next = std::move(at->second.waiting.front());
     at->second.waiting.pop_front();
     ASSERT(in_lines_ > 0);
     --in_lines_;
@@ -463,8 +463,8 @@ void Forwarder::refuse_all(const Status& status) {
     line.waiting.clear();
   }
   ASSERT(parked() == 0);
-  for (const std::unique_ptr<Forwarded>& request : all) {
-    request->done(status, {}, state::Origin{request->group, {}, {}, self_});
+  for (const std::unique_ptr<ForwardedRequest>& request : all) {
+    request->done(status, {}, state::AnswerOrigin{request->group, {}, {}, self_});
   }
 }
 
@@ -476,7 +476,7 @@ void Forwarder::tick(Instant now) {
   end_late(parked_, now);
   Requests again = std::move(parked_);
   parked_.clear();
-  for (std::unique_ptr<Forwarded>& request : again) {
+  for (std::unique_ptr<ForwardedRequest>& request : again) {
     attempt(std::move(request));
   }
   std::vector<GroupId> groups;
@@ -500,7 +500,7 @@ void Forwarder::maintain_line(GroupId group, Instant now) {
   Requests waiting = std::move(at->second.waiting);
   at->second.waiting.clear();
   end_late(waiting, now);
-  Line& line = lines_[group];
+  RetryQueue& line = lines_[group];
   in_lines_ += waiting.size();
   line.waiting.insert(line.waiting.begin(), std::make_move_iterator(waiting.begin()),
                       std::make_move_iterator(waiting.end()));
@@ -513,7 +513,7 @@ void Forwarder::maintain_line(GroupId group, Instant now) {
   try_first(group);
 }
 
-Duration Forwarder::retry_timeout(GroupId group, const Line& line) {
+Duration Forwarder::retry_timeout(GroupId group, const RetryQueue& line) {
   const NodeId leader = routes_.leader_of(group);
   const bool is_astray = !line.guessed.none() && !leader.none() && leader != line.guessed;
   if (is_astray) {
@@ -522,12 +522,12 @@ Duration Forwarder::retry_timeout(GroupId group, const Line& line) {
   return probe_timeout(routes_);
 }
 
-bool Forwarder::is_probe(const Forwarded& request) const {
+bool Forwarder::is_probe(const ForwardedRequest& request) const {
   const auto at = lines_.find(request.group);
   return request.probe != 0 && at != lines_.end() && at->second.probe == request.probe;
 }
 
-bool Forwarder::end_probe(const Forwarded& request) {
+bool Forwarder::end_probe(const ForwardedRequest& request) {
   if (!is_probe(request)) {
     return false;
   }
@@ -539,22 +539,22 @@ bool Forwarder::end_probe(const Forwarded& request) {
 void Forwarder::end_late(Requests& requests, Instant now) {
   Requests late;
   Requests kept;
-  for (std::unique_ptr<Forwarded>& request : requests) {
+  for (std::unique_ptr<ForwardedRequest>& request : requests) {
     (request->deadline <= now ? late : kept).push_back(std::move(request));
   }
   requests = std::move(kept);
-  for (const std::unique_ptr<Forwarded>& request : late) {
+  for (const std::unique_ptr<ForwardedRequest>& request : late) {
     request->done(Status(Code::kUnavailable, "timed out waiting for a Raft leader"), {},
-                  state::Origin{request->group, {}, {}, self_});
+                  state::AnswerOrigin{request->group, {}, {}, self_});
   }
 }
 
 // Fails the request. A group's retry queue sends one command ahead (the probe) to test whether the
 // group has a leader. If the failed request was the probe, the next queued command becomes the
 // probe, and the other commands keep waiting.
-void Forwarder::end(Forwarded& request, const Status& status) {
+void Forwarder::end(ForwardedRequest& request, const Status& status) {
   const GroupId group = request.group;
-  request.done(status, {}, state::Origin{group, {}, {}, self_});
+  request.done(status, {}, state::AnswerOrigin{group, {}, {}, self_});
   if (end_probe(request)) {
     try_first(group);
   }
@@ -567,8 +567,8 @@ constexpr uint32_t kAttemptsAtOnce = 3;
 
 }  // namespace
 
-void Repeater::start(std::unique_ptr<Forwarded> request) {
-  if (free_.empty() && slots_.size() == state::SlotUse::kSlotsMax) {
+void Retrier::start(std::unique_ptr<ForwardedRequest> request) {
+  if (free_.empty() && slots_.size() == state::SessionSlot::kSlotsMax) {
     return request->done(
         Status(Code::kResourceExhausted, "too many commands are waiting for a leader"), {},
         {request->group, {}, {}, self_.node});
@@ -579,7 +579,7 @@ void Repeater::start(std::unique_ptr<Forwarded> request) {
   }
   const uint32_t number = free_.back();
   free_.pop_back();
-  Slot& slot = slots_[number];
+  RetrySlot& slot = slots_[number];
   ASSERT(slot.request == nullptr, "two commands must not share a deduplication slot");
   request->session = self_.session;
   slot.done = std::move(request->done);
@@ -589,16 +589,16 @@ void Repeater::start(std::unique_ptr<Forwarded> request) {
   send(number);
 }
 
-void Repeater::send(uint32_t number) {
-  Slot& slot = slots_[number];
+void Retrier::send(uint32_t number) {
+  RetrySlot& slot = slots_[number];
   ASSERT(slot.request != nullptr);
   ASSERT(slot.attempt == 0, "only one attempt of a command may count at a time");
-  Forwarded& request = *slot.request;
+  ForwardedRequest& request = *slot.request;
   if (const Status status = routes_.check_attempt(request); !status.ok()) {
     return refuse(number, status);
   }
   ++request.attempts;
-  request.sequence = state::SlotUse{number, slot.generation, request.in_doubt}.sequence();
+  request.sequence = state::SessionSlot{number, slot.generation, request.in_doubt}.sequence();
   const NodeId leader = routes_.leader_of(request.group);
   const uint64_t attempt = slot.attempt = ++attempts_;
   // Ignore a late response to an abandoned attempt: slots_[number] may hold another command by now.
@@ -610,7 +610,7 @@ void Repeater::send(uint32_t number) {
   if (leader == self_.node || leader.none()) {
     slot.target = leader;
     request.done = [this, number, counts](const Status& status, std::string_view answer,
-                                          const state::Origin& origin) {
+                                          const state::AnswerOrigin& origin) {
       if (counts()) {
         on_answer(number, {status, {}, origin, answer});
       }
@@ -635,7 +635,7 @@ void Repeater::send(uint32_t number) {
       });
 }
 
-void Repeater::on_reply(uint32_t number, const Status& status, std::string_view bytes) {
+void Retrier::on_reply(uint32_t number, const Status& status, std::string_view bytes) {
   if (status.code() == Code::kUnknownOutcome) {
     return doubt(number, true);
   }
@@ -650,10 +650,10 @@ void Repeater::on_reply(uint32_t number, const Status& status, std::string_view 
   }
 }
 
-void Repeater::on_answer(uint32_t number, const ForwardAnswer& answer) {
-  Slot& slot = slots_[number];
+void Retrier::on_answer(uint32_t number, const ForwardAnswer& answer) {
+  RetrySlot& slot = slots_[number];
   ASSERT(slot.attempt != 0);
-  const Forwarded& request = *slot.request;
+  const ForwardedRequest& request = *slot.request;
   const Code code = answer.status.code();
   // Retry after kUnknownOutcome only if the response has no log index. An index means that the
   // group recognised the command as already applied but no longer has its result, so another retry
@@ -676,10 +676,10 @@ void Repeater::on_answer(uint32_t number, const ForwardAnswer& answer) {
   }
 }
 
-void Repeater::doubt(uint32_t number, bool is_target_lost) {
-  Slot& slot = slots_[number];
+void Retrier::doubt(uint32_t number, bool is_target_lost) {
+  RetrySlot& slot = slots_[number];
   ASSERT(slot.attempt != 0);
-  Forwarded& request = *slot.request;
+  ForwardedRequest& request = *slot.request;
   targets_.forget(request.group);
   request.in_doubt = true;
   slot.attempt = 0;
@@ -692,14 +692,14 @@ void Repeater::doubt(uint32_t number, bool is_target_lost) {
   if (slot.leaders_lost > 1 && registry_.has(request.service) &&
       registry_.empty(request.service)
               .effort_of(state::without_stand_in(state::without_routing(request.body))) ==
-          state::Effort::kSpeculative) {
+          state::ExecutionMode::kSpeculative) {
     return refuse(
         number, Status(Code::kUnknownOutcome, "two leaders failed while the command was running"));
   }
   ++counters_.repeated;
 }
 
-void Repeater::tick(Instant now) {
+void Retrier::tick(Instant now) {
   if (is_idle() || now < next_check_at_) {
     return;
   }
@@ -723,7 +723,7 @@ void Repeater::tick(Instant now) {
   }
 }
 
-void Repeater::refuse_waiting(const Status& status) {
+void Retrier::refuse_waiting(const Status& status) {
   for (uint32_t number = 0; number < slots_.size(); ++number) {
     if (slots_[number].request != nullptr && slots_[number].attempt == 0) {
       refuse(number, status);
@@ -731,14 +731,14 @@ void Repeater::refuse_waiting(const Status& status) {
   }
 }
 
-void Repeater::refuse(uint32_t number, const Status& status) {
-  const Forwarded& request = *slots_[number].request;
+void Retrier::refuse(uint32_t number, const Status& status) {
+  const ForwardedRequest& request = *slots_[number].request;
   const Status outcome = request.in_doubt ? state::recoded(status, Code::kUnknownOutcome) : status;
   end(number, {outcome, {}, {request.group, {}, {}, self_.node}, {}});
 }
 
-void Repeater::end(uint32_t number, const ForwardAnswer& answer) {
-  Slot& slot = slots_[number];
+void Retrier::end(uint32_t number, const ForwardAnswer& answer) {
+  RetrySlot& slot = slots_[number];
   ASSERT(slot.request != nullptr, "a command must complete only once");
   state::Done done = std::move(slot.done);
   slot.request.reset();

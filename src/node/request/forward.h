@@ -1,18 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// Forwarder and Repeater: send requests to the node that can serve them, and retry on failure.
+// Forwarder and Retrier: send requests to the node that can serve them, and retry on failure.
 //
 // Any node accepts any request. If another node leads the group, the request is forwarded in one
 // hop: a receiver that is not the leader responds with kNotLeader and a leader hint, and the sender
 // retries there. While no leader is known, the request is parked and retried until its deadline.
 //
 // Retries preserve the order of a group's commands. A command that must be retried waits in the
-// group's queue (Line), and later commands queue up behind it. The first command is sent alone, as
-// a "probe" that finds the leader. When a leader has accepted the probe, the others follow at once,
-// in order. If the probe gets no response in time (for example, the leader is suspended), its
-// outcome is unknown and the next command becomes the probe. The timeout is shorter if the probe
-// went to a guessed node and a different node turns out to be the leader. If a rejection arrives
-// for a probe that has timed out, that probe fails with kUnavailable. Later commands have overtaken
-// it, so a retry would change the order.
+// group's queue (RetryQueue), and later commands queue up behind it. The first command is sent
+// alone, as a "probe" that finds the leader. When a leader has accepted the probe, the others
+// follow at once, in order. If the probe gets no response in time (for example, the leader is
+// suspended), its outcome is unknown and the next command becomes the probe. The timeout is shorter
+// if the probe went to a guessed node and a different node turns out to be the leader. If a
+// rejection arrives for a probe that has timed out, that probe fails with kUnavailable. Later
+// commands have overtaken it, so a retry would change the order.
 //
 //   start()       the group has no queue  send
 //                 the group has a queue   append to the queue
@@ -30,7 +30,7 @@
 // the group deduplicates it. Groups remember keys only for a limited time, so the retry carries the
 // command's age. If the retry is rejected, the first attempt may still have been applied, so the
 // caller gets kUnknownOutcome and not the rejection. A command that carries a node's session id is
-// retried only by that node (see Repeater).
+// retried only by that node (see Retrier).
 #pragma once
 
 #include <cstdint>
@@ -66,7 +66,7 @@ enum class ForwardKind : uint8_t {
 };
 
 // A request that is being forwarded. It owns its bytes, because it may have to be sent again.
-struct Forwarded {
+struct ForwardedRequest {
   ForwardKind kind = ForwardKind::kCommand;
   GroupId group;
   state::ServiceId service = {};
@@ -91,23 +91,24 @@ struct Forwarded {
   bool in_doubt = false;     // an earlier attempt may have been applied; see put_in_doubt()
 };
 
-// These build a Forwarded that owns a copy of the command's or query's body.
-[[nodiscard]] std::unique_ptr<Forwarded> to_forward(const state::Command& command, Instant deadline,
-                                                    state::Done done);
-[[nodiscard]] std::unique_ptr<Forwarded> to_forward(ForwardKind kind, const state::Query& query,
-                                                    Instant deadline, state::Done done);
+// These build a ForwardedRequest that owns a copy of the command's or query's body.
+[[nodiscard]] std::unique_ptr<ForwardedRequest> to_forward(const state::Command& command,
+                                                           Instant deadline, state::Done done);
+[[nodiscard]] std::unique_ptr<ForwardedRequest> to_forward(ForwardKind kind,
+                                                           const state::Query& query,
+                                                           Instant deadline, state::Done done);
 // Converts a request back into a Command, whose body points into `request`.
-[[nodiscard]] state::Command command_of(const Forwarded& request, Instant now);
+[[nodiscard]] state::Command command_of(const ForwardedRequest& request, Instant now);
 
 struct ForwardAnswer {
   Status status;
   NodeId leader;  // with kNotLeader: the node to try next, or zero if none is known
-  state::Origin origin;
+  state::AnswerOrigin origin;
   std::string_view answer;  // points into the bytes that were passed to decode_answer()
 };
 
-[[nodiscard]] std::string encode_request(const Forwarded& request, Duration left);
-[[nodiscard]] Result<Forwarded> decode_request(std::string_view bytes, Instant now);
+[[nodiscard]] std::string encode_request(const ForwardedRequest& request, Duration left);
+[[nodiscard]] Result<ForwardedRequest> decode_request(std::string_view bytes, Instant now);
 [[nodiscard]] std::string encode_answer(const ForwardAnswer& answer);
 [[nodiscard]] Result<ForwardAnswer> decode_answer(std::string_view bytes);
 
@@ -118,15 +119,15 @@ struct ForwardAnswer {
 // malformed, or if the request is addressed to a group.
 [[nodiscard]] std::optional<std::string_view> decode_question(std::string_view bytes);
 
-// The interface through which Forwarder and Repeater call back into the local node.
+// The interface through which Forwarder and Retrier call back into the local node.
 class ForwardRoutes {
  public:
   virtual ~ForwardRoutes() = default;
   // Serves the request on this node if possible. If not, returns false and does not modify
   // `request`.
-  [[nodiscard]] virtual bool serve_here(Forwarded& request) = 0;
+  [[nodiscard]] virtual bool serve_here(ForwardedRequest& request) = 0;
   // Returns an error if the request must fail instead of being sent or served now.
-  [[nodiscard]] virtual Status check_attempt(const Forwarded&) const { return {}; }
+  [[nodiscard]] virtual Status check_attempt(const ForwardedRequest&) const { return {}; }
   // outcome_open() returns true if this node has lost the group's leadership and does not yet know
   // whether its last proposals were committed. Those proposals may need a retry, so later commands
   // should wait to keep the order. If a later command is forwarded anyway, overtake() is called,
@@ -150,13 +151,13 @@ class ForwardRoutes {
 };
 
 // Chooses the node to which a request goes.
-class Targets {
+class TargetSelector {
  public:
-  Targets(ForwardRoutes& routes, NodeId self) : routes_(routes), self_(self) {}
+  TargetSelector(ForwardRoutes& routes, NodeId self) : routes_(routes), self_(self) {}
 
   // Returns the node to try next: the group's leader if it is known, and otherwise a different
   // replica for each attempt. Returns zero if there is no other node to try.
-  [[nodiscard]] NodeId of(const Forwarded& request);
+  [[nodiscard]] NodeId of(const ForwardedRequest& request);
   // Records that the node `asked` is not the leader and has named `leader` instead. `leader` is
   // zero if that node knows no leader.
   void learn(GroupId group, NodeId asked, NodeId leader);
@@ -176,12 +177,12 @@ class Forwarder {
   Forwarder(const Forwarder&) = delete;
   Forwarder& operator=(const Forwarder&) = delete;
 
-  void start(std::unique_ptr<Forwarded> request);
+  void start(std::unique_ptr<ForwardedRequest> request);
   // Queues a command that this node accepted as the leader but can no longer commit. The command is
   // in no Raft log, so a retry is safe. It will be sent before the group's later commands. With
   // `first`, it is put at the head of the queue, and sending waits for go_on() or the next tick.
   // Without `first`, it is appended, and sending may start at once.
-  void take_back(std::unique_ptr<Forwarded> request, bool first);
+  void take_back(std::unique_ptr<ForwardedRequest> request, bool first);
   // Resumes sending the group's queued commands. A former leader calls this once it knows whether
   // its last proposals were committed.
   void go_on(GroupId group) { try_first(group); }
@@ -198,11 +199,11 @@ class Forwarder {
   [[nodiscard]] uint64_t sent() const { return sent_; }
 
  private:
-  using Requests = std::deque<std::unique_ptr<Forwarded>>;
+  using Requests = std::deque<std::unique_ptr<ForwardedRequest>>;
   // The queue of one group's commands that wait for a retry. The first command is sent alone, as a
   // "probe" that finds the leader. The others wait until a leader has accepted it, so that they
   // cannot overtake it.
-  struct Line {
+  struct RetryQueue {
     Requests waiting;
     uint64_t probe = 0;  // the id of the probe in flight, or zero
     NodeId guessed;      // the probe's target, if it was not the known leader
@@ -215,31 +216,31 @@ class Forwarder {
 
   // Serves the request here (kTaken) or sends it to another node (kSent). Returns kNobody, and
   // leaves `request` with the caller, if there is no node to send it to.
-  [[nodiscard]] AttemptResult attempt_once(std::unique_ptr<Forwarded>& request);
-  void attempt(std::unique_ptr<Forwarded> request);
-  void answered(std::unique_ptr<Forwarded> request, NodeId target, const Status& status,
+  [[nodiscard]] AttemptResult attempt_once(std::unique_ptr<ForwardedRequest>& request);
+  void attempt(std::unique_ptr<ForwardedRequest> request);
+  void answered(std::unique_ptr<ForwardedRequest> request, NodeId target, const Status& status,
                 std::string_view bytes);
-  void park(std::unique_ptr<Forwarded> request);
-  void stand_in_line(std::unique_ptr<Forwarded> request, bool first);
+  void park(std::unique_ptr<ForwardedRequest> request);
+  void stand_in_line(std::unique_ptr<ForwardedRequest> request, bool first);
   void try_first(GroupId group);
-  [[nodiscard]] bool holds(GroupId group, Line& line);
+  [[nodiscard]] bool holds(GroupId group, RetryQueue& line);
   void follow(GroupId group);
   void end_late(Requests& requests, Instant now);
   void maintain_line(GroupId group, Instant now);
   // Returns the timeout for the probe, the queued command that is sent alone to find the leader.
   // After this timeout, the next queued command becomes the probe.
-  [[nodiscard]] Duration retry_timeout(GroupId group, const Line& line);
-  [[nodiscard]] bool is_probe(const Forwarded& request) const;
+  [[nodiscard]] Duration retry_timeout(GroupId group, const RetryQueue& line);
+  [[nodiscard]] bool is_probe(const ForwardedRequest& request) const;
   // Returns true if `request` is its group's probe, the command that was sent alone to find the
   // leader. In that case, also records that no probe is in flight any more.
-  [[nodiscard]] bool end_probe(const Forwarded& request);
-  void end(Forwarded& request, const Status& status);
+  [[nodiscard]] bool end_probe(const ForwardedRequest& request);
+  void end(ForwardedRequest& request, const Status& status);
 
   ForwardRoutes& routes_;
   const NodeId self_;
-  Targets targets_;
+  TargetSelector targets_;
   Requests parked_;  // waiting requests other than commands, whose order does not matter
-  std::map<GroupId, Line> lines_;  // waiting commands, in order, for each group
+  std::map<GroupId, RetryQueue> lines_;  // waiting commands, in order, for each group
   size_t in_lines_ = 0;
   uint64_t probes_ = 0;
   // The ids of commands that were sent to find the leader (probes) and timed out. Later commands
@@ -250,7 +251,7 @@ class Forwarder {
   ObjectLifetime lifetime_;
 };
 
-// Repeater: forwards the commands that carry this node's session id (kOwnSession), and retries them
+// Retrier: forwards the commands that carry this node's session id (kOwnSession), and retries them
 // after failures. The group uses the session id to detect duplicates, so a retry never applies a
 // command twice. A client of this node therefore sees a leader failover only as a delay.
 //
@@ -260,32 +261,33 @@ class Forwarder {
 //                                            +-- in doubt: the link broke, the node is silent, or
 //                                                the leader has changed
 //
-// Only the response to the latest attempt counts. A node that receives a command from a Repeater
-// never forwards that command further. The commands need not stay in order, so Repeater, unlike
+// Only the response to the latest attempt counts. A node that receives a command from a Retrier
+// never forwards that command further. The commands need not stay in order, so Retrier, unlike
 // Forwarder, has no queue. A command fails with kUnknownOutcome
 //   - if it is in doubt at its deadline;
 //   - if it was applied, but the leader caught up by snapshot and does not have the result;
 //   - if two leaders died while executing it before replication, as they do with a Lua script.
 //     The command may have caused the crashes.
 
-class Repeater {
+class Retrier {
  public:
-  struct Self {
+  struct SessionIdentity {
     NodeId node;
     SessionId session;  // unique across all nodes and all their restarts
   };
 
-  // The references must outlive the Repeater.
-  Repeater(ForwardRoutes& routes, const state::Registry& registry, Counters& counters, Self self)
+  // The references must outlive the Retrier.
+  Retrier(ForwardRoutes& routes, const state::Registry& registry, Counters& counters,
+          SessionIdentity self)
       : routes_(routes),
         registry_(registry),
         counters_(counters),
         self_(self),
         targets_(routes, self.node) {}
-  Repeater(const Repeater&) = delete;
-  Repeater& operator=(const Repeater&) = delete;
+  Retrier(const Retrier&) = delete;
+  Retrier& operator=(const Retrier&) = delete;
 
-  void start(std::unique_ptr<Forwarded> request);
+  void start(std::unique_ptr<ForwardedRequest> request);
   // Called when a group has elected or lost a leader, so that the next tick checks which commands
   // must be sent again.
   void leader_changed() { next_check_at_ = Instant(); }
@@ -296,8 +298,8 @@ class Repeater {
   [[nodiscard]] bool is_idle() const { return free_.size() == slots_.size(); }
 
  private:
-  struct Slot {
-    std::unique_ptr<Forwarded> request;  // null: the slot is free
+  struct RetrySlot {
+    std::unique_ptr<ForwardedRequest> request;  // null: the slot is free
     state::Done done;
     uint64_t generation = 0;
     uint64_t attempt = 0;  // the id of the attempt in flight; zero while waiting for a retry
@@ -317,9 +319,9 @@ class Repeater {
   ForwardRoutes& routes_;
   const state::Registry& registry_;
   Counters& counters_;
-  const Self self_;
-  Targets targets_;
-  std::vector<Slot> slots_;
+  const SessionIdentity self_;
+  TargetSelector targets_;
+  std::vector<RetrySlot> slots_;
   // Each command in flight occupies a numbered slot, and groups store deduplication state for each
   // slot (state/slots.h). These are the free slots. The most recently freed one is reused first,
   // which keeps the number of slots small.

@@ -13,8 +13,8 @@
 namespace quorate::node {
 namespace {
 
-Forwarded sample() {
-  Forwarded request;
+ForwardedRequest sample() {
+  ForwardedRequest request;
   request.kind = ForwardKind::kQuery;
   request.group = GroupId(7);
   request.service = state::ServiceId::kLock;
@@ -28,7 +28,7 @@ Forwarded sample() {
 }
 
 TEST(forward_codec, a_request_round_trips) {
-  const Result<Forwarded> back =
+  const Result<ForwardedRequest> back =
       decode_request(encode_request(sample(), Duration::millis(70)), Instant());
   ASSERT_TRUE(back.ok());
   EXPECT_EQ(back->kind, ForwardKind::kQuery);
@@ -44,9 +44,9 @@ TEST(forward_codec, a_request_round_trips) {
 }
 
 TEST(forward_codec, a_command_carries_a_sequence_number_instead_of_a_user) {
-  Forwarded request = sample();
+  ForwardedRequest request = sample();
   request.kind = ForwardKind::kCommand;
-  const Result<Forwarded> back = decode_request(encode_request(request, {}), Instant());
+  const Result<ForwardedRequest> back = decode_request(encode_request(request, {}), Instant());
   ASSERT_TRUE(back.ok());
   EXPECT_EQ(back->sequence, 11u);
   EXPECT_EQ(back->user, 0u);
@@ -54,9 +54,10 @@ TEST(forward_codec, a_command_carries_a_sequence_number_instead_of_a_user) {
 
 TEST(forward_codec, a_timeout_of_more_than_a_day_is_sent_as_a_day) {
   constexpr Duration kDay = Duration::seconds(24 * 3'600);
-  Forwarded request;
+  ForwardedRequest request;
   request.mode = {state::Consistency::kBounded, kDay + kDay};
-  const Result<Forwarded> back = decode_request(encode_request(request, kDay + kDay), Instant());
+  const Result<ForwardedRequest> back =
+      decode_request(encode_request(request, kDay + kDay), Instant());
   ASSERT_TRUE(back.ok());
   EXPECT_EQ(back->mode.bound, kDay);
   EXPECT_EQ(back->deadline, Instant() + kDay);
@@ -117,7 +118,7 @@ class ForwarderTest : public ::testing::Test, protected ForwardRoutes {
     UniqueFunction<void(const Status&, std::string_view)> done;
   };
 
-  bool serve_here(Forwarded& request) override {
+  bool serve_here(ForwardedRequest& request) override {
     if (!lead_here) {
       return false;
     }
@@ -131,19 +132,19 @@ class ForwarderTest : public ::testing::Test, protected ForwardRoutes {
   std::vector<NodeId> holders_of(GroupId) override { return holders; }
   void call(NodeId target, std::string request, Duration,
             UniqueFunction<void(const Status&, std::string_view)> done) override {
-    Result<Forwarded> sent = decode_request(request, time);
+    Result<ForwardedRequest> sent = decode_request(request, time);
     calls.push_back({target, std::move(sent->body), sent->key, std::move(done)});
   }
   Instant now() const override { return time; }
 
-  std::unique_ptr<Forwarded> make(ForwardKind kind, const std::string& name = "") {
-    auto request = std::make_unique<Forwarded>();
+  std::unique_ptr<ForwardedRequest> make(ForwardKind kind, const std::string& name = "") {
+    auto request = std::make_unique<ForwardedRequest>();
     request->kind = kind;
     request->group = GroupId(1);
     request->body = name;
     request->deadline = time + deadline_after;
     request->done = [this, name](const Status& status, std::string_view answer,
-                                 const state::Origin&) {
+                                 const state::AnswerOrigin&) {
       heard += name + (name.empty() ? "" : "=");
       heard += status.ok() ? std::string(answer) : std::string(row_of(status.code()).name);
       heard += " ";
@@ -151,7 +152,7 @@ class ForwarderTest : public ::testing::Test, protected ForwardRoutes {
     return request;
   }
   void start(ForwardKind kind, const state::CommandKey& key = {}) {
-    std::unique_ptr<Forwarded> request = make(kind);
+    std::unique_ptr<ForwardedRequest> request = make(kind);
     request->key = key;
     forwarder.start(std::move(request));
   }
@@ -261,7 +262,7 @@ TEST_F(ForwarderTest, a_command_with_an_idempotency_key_is_resent_after_a_broken
 
 TEST_F(ForwarderTest, a_resent_command_is_marked_as_a_retry) {
   const state::CommandKey key = state::CommandKey::of("once");
-  std::unique_ptr<Forwarded> request = make(ForwardKind::kCommand);
+  std::unique_ptr<ForwardedRequest> request = make(ForwardKind::kCommand);
   request->key = key;
   forwarder.start(std::move(request));
   EXPECT_EQ(calls[0].key, key);

@@ -123,7 +123,7 @@ TEST_F(Heavy, the_pause_after_a_command_can_be_half_of_its_duration) {
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
   now_ = now_ + Duration::millis(40);
-  commands_.ended(last_, now_, HeavyCommands::Pause::kHalf);
+  commands_.ended(last_, now_, HeavyCommands::PauseLength::kHalf);
   EXPECT_EQ(after(Duration::millis(19)), "");
   EXPECT_EQ(after(Duration::millis(1)), "b ");
 }

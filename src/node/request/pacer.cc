@@ -84,16 +84,16 @@ bool Pacer::try_defer(const state::Query& query, state::Done& done) {
   return true;
 }
 
-bool Pacer::try_defer(Forwarded& command) {
+bool Pacer::try_defer(ForwardedRequest& command) {
   if (!must_enter(command_of(command, context_.now))) {
     return false;
   }
-  enter(std::make_unique<Forwarded>(std::move(command)));
+  enter(std::make_unique<ForwardedRequest>(std::move(command)));
   return true;
 }
 
 uint64_t Pacer::work_of(const state::Command& command) {
-  const std::optional<Costs>& costs = context_.options.costs;
+  const std::optional<CostEstimators>& costs = context_.options.costs;
   const uint64_t size = command.body.size();
   if (is_heavy(size) || !costs || command.service != costs->service ||
       !costs->may_copy(without_prefixes(command))) {
@@ -108,7 +108,7 @@ uint64_t Pacer::work_of(const state::Command& command) {
 }
 
 uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
-  const std::optional<Costs>& costs = context_.options.costs;
+  const std::optional<CostEstimators>& costs = context_.options.costs;
   if (!costs || query.service != costs->service || !costs->may_read_much(query.body)) {
     return 0;
   }
@@ -118,7 +118,8 @@ uint64_t Pacer::work_of(const state::Query& query, state::Done& done) {
   if (is_search) {
     uint32_t& searches = searches_[query.group.value() % searches_.size()];
     done = [&searches, alive = lifetime_.observe(), wanted = std::move(done)](
-               const Status& status, std::string_view answer, const state::Origin& from) mutable {
+               const Status& status, std::string_view answer,
+               const state::AnswerOrigin& from) mutable {
       if (alive) {
         ASSERT(searches > 0);
         --searches;
@@ -153,7 +154,7 @@ bool Pacer::must_enter(const state::Command& command) const {
   return (is_heavy(command.body.size()) && host_.leads(command.group)) || holds(kLog, command);
 }
 
-void Pacer::enter(std::unique_ptr<Forwarded> command) {
+void Pacer::enter(std::unique_ptr<ForwardedRequest> command) {
   const uint64_t size = command->body.size();
   if (must_enter(command_of(*command, context_.now))) {
     wait(kLog, std::move(command), size);
@@ -162,7 +163,7 @@ void Pacer::enter(std::unique_ptr<Forwarded> command) {
   }
 }
 
-void Pacer::wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work) {
+void Pacer::wait(Queue queue, std::unique_ptr<ForwardedRequest> request, uint64_t work) {
   const Instant now = context_.clock.now();
   const state::Command view = command_of(*request, now);
   const Duration needed = std::min(view.timeout / 2, queue == kLog ? kTimeToCommit : kTimeToEnd);
@@ -177,7 +178,7 @@ void Pacer::wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work)
     if (status.ok()) {
       release(queue, std::move(held), number);
     } else {
-      held->done(status, {}, state::Origin{held->group, {}, {}, {}});
+      held->done(status, {}, state::AnswerOrigin{held->group, {}, {}, {}});
     }
   };
   queues_[queue].add(std::move(waiting));
@@ -185,17 +186,17 @@ void Pacer::wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work)
   arm();
 }
 
-void Pacer::release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t number) {
+void Pacer::release(Queue queue, std::unique_ptr<ForwardedRequest> request, uint64_t number) {
   // When this request completes, the next throttled request may start. But this callback may run
   // while an entry is being applied. So it does not release the next request directly, but sets the
   // timer to do so.
   request->done = [this, alive = lifetime_.observe(), queue, number,
                    done = std::move(request->done)](const Status& status, std::string_view answer,
-                                                    const state::Origin& origin) mutable {
+                                                    const state::AnswerOrigin& origin) mutable {
     if (alive) {
-      using Pause = HeavyCommands::Pause;
+      using PauseLength = HeavyCommands::PauseLength;
       queues_[queue].ended(number, context_.clock.now(),
-                           queue == kLog ? Pause::kHalf : Pause::kWhole);
+                           queue == kLog ? PauseLength::kHalf : PauseLength::kWhole);
       arm();
     }
     done(status, answer, origin);
@@ -256,7 +257,7 @@ void HeavyCommands::add(Command command) {
   // Commands that have timed out leave empty rounds, so the first round need not follow round_.
   const uint64_t first = waiting_.empty() ? 0 : waiting_.front().round;
   const uint64_t round = own == waiting_.rend() ? std::max(round_ + 1, first) : own->round + 1;
-  waiting_.insert(std::ranges::upper_bound(waiting_, round, {}, &Waiting::round),
+  waiting_.insert(std::ranges::upper_bound(waiting_, round, {}, &WaitingCommand::round),
                   {std::move(command), round});
 }
 
@@ -265,7 +266,7 @@ bool HeavyCommands::may_go(uint64_t work, Instant now) const {
     return true;  // a small command is only queued to stay behind others on the same keys
   }
   uint64_t sum = work;
-  for (const Sent& sent : under_way_) {
+  for (const SentCommand& sent : under_way_) {
     sum += sent.work;
   }
   return now >= free_at_ && (under_way_.empty() || sum <= kUnderWayMax);
@@ -314,7 +315,7 @@ void HeavyCommands::advance(Instant now) {
 }
 
 void HeavyCommands::forget_silent(Instant now) {
-  std::erase_if(under_way_, [now](const Sent& sent) { return now - sent.at >= kTimeout; });
+  std::erase_if(under_way_, [now](const SentCommand& sent) { return now - sent.at >= kTimeout; });
 }
 
 void HeavyCommands::end_late(Instant now) {
@@ -334,9 +335,10 @@ void HeavyCommands::end_late(Instant now) {
   }
 }
 
-void HeavyCommands::ended(uint64_t number, Instant now, Pause length) {
-  const auto sent = std::find_if(under_way_.begin(), under_way_.end(),
-                                 [number](const Sent& each) { return each.number == number; });
+void HeavyCommands::ended(uint64_t number, Instant now, PauseLength length) {
+  const auto sent =
+      std::find_if(under_way_.begin(), under_way_.end(),
+                   [number](const SentCommand& each) { return each.number == number; });
   if (sent == under_way_.end()) {
     return;
   }

@@ -72,7 +72,7 @@ class HeavyCommands {
   // kWhole selects the normal pause between heavy commands (see kPauseMax), and kHalf halves it.
   // The leader's queue uses kHalf, because its commands were already throttled on the nodes that
   // received them from clients.
-  enum class Pause : uint8_t { kWhole = 1, kHalf = 2 };
+  enum class PauseLength : uint8_t { kWhole = 1, kHalf = 2 };
   // The bytes in flight are limited for all groups together (kUnderWayMax). A command without a
   // result stops counting after this time, so that a group without a majority cannot block others.
   static constexpr Duration kTimeout = Duration::seconds(1);
@@ -100,13 +100,13 @@ class HeavyCommands {
   // Returns when advance() should be called next. add() and ended() may change that time.
   [[nodiscard]] Instant next_change(Instant now) const;
   // Reports that the command with this number has finished.
-  void ended(uint64_t number, Instant now, Pause length = Pause::kWhole);
+  void ended(uint64_t number, Instant now, PauseLength length = PauseLength::kWhole);
 
  private:
-  struct Waiting : Command {
+  struct WaitingCommand : Command {
     uint64_t round;  // a user has at most one command in each round
   };
-  struct Sent {
+  struct SentCommand {
     uint64_t number;
     uint64_t work;
     Instant at;
@@ -117,17 +117,17 @@ class HeavyCommands {
   [[nodiscard]] bool may_go(uint64_t work, Instant now) const;
   [[nodiscard]] uint64_t send(uint64_t work, Instant now);
 
-  std::deque<Waiting> waiting_;  // sorted by round
-  uint64_t round_ = 0;           // the round of the command that was released last
+  std::deque<WaitingCommand> waiting_;  // sorted by round
+  uint64_t round_ = 0;                  // the round of the command that was released last
   uint64_t waiting_bytes_ = 0;
-  std::vector<Sent> under_way_;
+  std::vector<SentCommand> under_way_;
   uint64_t last_number_ = 0;
   Instant free_at_;  // the earliest time for the next heavy command
 };
 
 class Pacer {
  public:
-  class Host {
+  class Delegate {
    public:
     [[nodiscard]] virtual bool leads(GroupId group) const = 0;
     // Returns the local replica's state machine, which may be stale, for estimating costs. The
@@ -136,24 +136,24 @@ class Pacer {
     [[nodiscard]] virtual state::LocalRead peek(GroupId group, state::ServiceId service,
                                                 bool must_rest) = 0;
     // Resumes a request that has finished waiting. The host must eventually call `request->done`.
-    virtual void pass(std::unique_ptr<Forwarded> request) = 0;
+    virtual void pass(std::unique_ptr<ForwardedRequest> request) = 0;
 
    protected:
-    ~Host() = default;
+    ~Delegate() = default;
   };
 
-  Pacer(Context& context, Host& host) : context_(context), host_(host) {}
+  Pacer(Context& context, Delegate& host) : context_(context), host_(host) {}
   ~Pacer();
   Pacer(const Pacer&) = delete;
   Pacer& operator=(const Pacer&) = delete;
 
   // try_defer() returns false if the request need not wait; the caller then runs the request and
   // keeps `done`. If the result is true, the Pacer has taken over the request and `done`. The Pacer
-  // calls Host::pass() when the request may proceed, possibly before try_defer() returns.
+  // calls Delegate::pass() when the request may proceed, possibly before try_defer() returns.
   [[nodiscard]] bool try_defer(const state::Command& command, state::Done& done);
   [[nodiscard]] bool try_defer(const state::Query& query, state::Done& done);
   // The overload of try_defer() for a command that another node has forwarded.
-  [[nodiscard]] bool try_defer(Forwarded& command);
+  [[nodiscard]] bool try_defer(ForwardedRequest& command);
 
  private:
   enum Queue : uint8_t { kClients, kLog, kReads, kQueues };
@@ -165,14 +165,14 @@ class Pacer {
   // keys.
   [[nodiscard]] bool holds(Queue queue, const state::Command& command) const;
   [[nodiscard]] bool must_enter(const state::Command& command) const;
-  void enter(std::unique_ptr<Forwarded> command);
-  void wait(Queue queue, std::unique_ptr<Forwarded> request, uint64_t work);
-  void release(Queue queue, std::unique_ptr<Forwarded> request, uint64_t number);
+  void enter(std::unique_ptr<ForwardedRequest> command);
+  void wait(Queue queue, std::unique_ptr<ForwardedRequest> request, uint64_t work);
+  void release(Queue queue, std::unique_ptr<ForwardedRequest> request, uint64_t number);
   // Sets the timer for the next time at which a request can be released or times out.
   void arm();
 
   Context& context_;
-  Host& host_;
+  Delegate& host_;
   std::array<HeavyCommands, kQueues> queues_;
   // The number of range scans in flight, indexed by group id modulo 64. A scan is throttled only if
   // another one is in flight.

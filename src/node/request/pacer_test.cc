@@ -39,7 +39,7 @@ class PacerTest : public OneNode {
     kv::Put put;
     put.key = key;
     put.value = value;
-    Forwarded request;
+    ForwardedRequest request;
     request.group = kGroup;
     request.service = state::ServiceId::kKv;
     kv::encode(put, request.body);

@@ -13,7 +13,8 @@
 
 namespace quorate::node {
 
-Requests::Requests(const World& world, Context& context, const Parts& parts, uint64_t incarnation)
+Requests::Requests(const Environment& world, Context& context, const Dependencies& parts,
+                   uint64_t incarnation)
     : context_(context),
       registry_(world.registry),
       replicas_(parts.replicas),
@@ -77,7 +78,7 @@ bool Requests::refuses_read(GroupId id, state::ReadMode mode) const {
   return !is_cut_off && id != meta::kMetaGroup;
 }
 
-Status Requests::check_attempt(const Forwarded& request) const {
+Status Requests::check_attempt(const ForwardedRequest& request) const {
   if (!refuses_clients() || request.is_internal ||
       (request.kind == ForwardKind::kQuery &&
        !refuses_read(request.group, mode_of(request.group, request.service, request.mode)))) {
@@ -92,7 +93,7 @@ void Requests::refuse_client(GroupId id, state::Done& done) const {
 
 // Routes a request that was delayed by throttling (Pacer). Routing comes after the delay, because
 // the leader may change in the meantime.
-void Requests::pass(std::unique_ptr<Forwarded> request) {
+void Requests::pass(std::unique_ptr<ForwardedRequest> request) {
   if (request->asked_by.none() && !check_attempt(*request).ok()) {
     return refuse_client(request->group, request->done);
   }
@@ -117,7 +118,7 @@ Group* Requests::taker_of(const state::Command& command) const {
   return takes ? here : nullptr;
 }
 
-void Requests::forward(std::unique_ptr<Forwarded> command) {
+void Requests::forward(std::unique_ptr<ForwardedRequest> command) {
   ASSERT(command->kind == ForwardKind::kCommand);
   if (command->asked_by.none()) {
     ++context_.counters.forwarded;
@@ -131,15 +132,15 @@ void Requests::forward(std::unique_ptr<Forwarded> command) {
 }
 
 // Makes a forwarded write report its timeout.
-void Requests::watch_for_timeout(Forwarded& command) {
+void Requests::watch_for_timeout(ForwardedRequest& command) {
   const std::string_view body = state::without_stand_in(state::without_routing(command.body));
   if (registry_.has(command.service) &&
-      registry_.empty(command.service).effort_of(body) == state::Effort::kSpeculative) {
+      registry_.empty(command.service).effort_of(body) == state::ExecutionMode::kSpeculative) {
     return;
   }
   command.done = [this, group = command.group, begun = now(), done = std::move(command.done)](
                      const Status& status, std::string_view answer,
-                     const state::Origin& origin) mutable {
+                     const state::AnswerOrigin& origin) mutable {
     if (!status.ok()) {
       note_timeout(group, {begun});
     }
@@ -160,7 +161,7 @@ void Requests::note_timeout(GroupId id, const TimedOutRequest& request) {
   }
   const std::string query = encode_timeout_query(request, now());
   read(ForwardKind::kQuery, {id, state::ServiceId::kNode, {}, query, kTimeout},
-       [this, id](const Status& status, std::string_view answer, const state::Origin&) {
+       [this, id](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
          // A node without a replica has no other way to notice that the group has no leader.
          const bool is_leaderless =
              status.code() == Code::kUnavailable && replicas_.find(id) == nullptr;
@@ -188,7 +189,7 @@ void Requests::recheck_on_completion(const state::Query& query, state::Done& don
   }
   done = [this, id = query.group, service = query.service, mode = query.mode,
           done = std::move(done)](const Status& status, std::string_view answer,
-                                  const state::Origin& origin) mutable {
+                                  const state::AnswerOrigin& origin) mutable {
     if (status.ok() && refuses_read(id, mode_of(id, service, mode))) {
       return refuse_client(id, done);
     }
@@ -197,10 +198,10 @@ void Requests::recheck_on_completion(const state::Query& query, state::Done& don
 }
 
 void Requests::take_back(GroupId id, const state::BatchCommand& command, state::Done done,
-                         TakenBack how) {
+                         ReroutedCommand how) {
   const bool is_own = command.session == state::kOwnSession;
   // This node accepted the command but is no longer the leader. A session deduplicates the retries
-  // of the node that sent the command, and only that node may retry (Repeater in forward.h). So a
+  // of the node that sent the command, and only that node may retry (Retrier in forward.h). So a
   // command with a session id is rejected instead of forwarded.
   if (!is_own && !command.session.none()) {
     done(Status(Code::kNotLeader, "this node does not lead the group any more"), {},
@@ -274,7 +275,7 @@ state::ReadMode Requests::mode_of(GroupId id, state::ServiceId service,
   return asked;
 }
 
-bool Requests::serve_here(Forwarded& request) {
+bool Requests::serve_here(ForwardedRequest& request) {
   Group* const here = replicas_.find(request.group);
   if (here == nullptr || !failure_.ok() || founding_.awaits_founders()) {
     return false;
@@ -331,7 +332,7 @@ bool Requests::serve_here(Forwarded& request) {
   return true;
 }
 
-bool Requests::serve_from_memory(CacheGate& gate, Forwarded& request) const {
+bool Requests::serve_from_memory(CacheGate& gate, ForwardedRequest& request) const {
   if (!gate.is_caching_on()) {
     return false;
   }
@@ -416,7 +417,7 @@ void Requests::call(NodeId target, std::string request, Duration timeout,
 
 void Requests::send_notification(NodeId peer, GroupId id) {
   constexpr Duration kTimeout = Duration::seconds(1);
-  Forwarded notification;
+  ForwardedRequest notification;
   notification.kind = ForwardKind::kNotification;
   notification.group = id;
   call(peer, encode_request(notification, kTimeout), kTimeout,
@@ -451,7 +452,7 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
     answer(encode_answer({status, {}, {}, told}));
     return;
   }
-  Result<Forwarded> decoded = decode_request(bytes, context_.clock.now());
+  Result<ForwardedRequest> decoded = decode_request(bytes, context_.clock.now());
   if (!decoded.ok()) {
     ++context_.counters.messages_bad;
     answer(encode_answer({decoded.status(), {}, {}, {}}));
@@ -464,13 +465,13 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
     return;
   }
   peers_.note_partner(from);
-  Forwarded& request = *decoded;
+  ForwardedRequest& request = *decoded;
   request.asked_by = from;
   // Either request.done or the kNotLeader response below uses `reply`, never both.
   auto reply = std::make_shared<rpc::Calls::Answer>(std::move(answer));
   const GroupId id = request.group;
   request.done = [reply](const Status& status, std::string_view bytes_out,
-                         const state::Origin& origin) {
+                         const state::AnswerOrigin& origin) {
     (*reply)(encode_answer({status, {}, origin, bytes_out}));
   };
   if (request.kind == ForwardKind::kCommand && pacer_.try_defer(request)) {
@@ -479,7 +480,7 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
   // A forwarded request is never forwarded again. If this node cannot serve it, the response names
   // the leader, and the sender retries there.
   if (!serve_here(request)) {
-    const state::Origin origin{id, {}, {}, context_.options.id};
+    const state::AnswerOrigin origin{id, {}, {}, context_.options.id};
     (*reply)(encode_answer({Status(Code::kNotLeader, "this node does not lead the group"),
                             leader_of(id),
                             origin,

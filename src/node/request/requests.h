@@ -3,7 +3,7 @@
 // Requests first pass the Pacer, which throttles large ones.
 //
 //   a client of this node --\                  /--> this node can serve it: its Group
-//                            >---> Pacer -----+---> a command with kOwnSession: Repeater
+//                            >---> Pacer -----+---> a command with kOwnSession: Retrier
 //   another node -----------/                  \--> any other request: Forwarder
 #pragma once
 
@@ -31,7 +31,7 @@
 
 namespace quorate::node {
 
-// Notifications: lets a node without a replica of a group learn that the group has applied an
+// Lets a node without a replica of a group learn that the group has applied an
 // entry, for example to wake a client that waits for a change.
 //
 // A query may ask for a notification (ReadMode::wants_notification). The node that serves it
@@ -46,13 +46,14 @@ namespace quorate::node {
 // applied in between. Promises are kept only in memory, and a crash loses them. So when the
 // connection to a peer breaks, the querying node acts as if it had received a notification for
 // every group.
-class Notifications final : private state::AppliedListener {
+class ApplyNotifier final : private state::AppliedListener {
  public:
   using Send = UniqueFunction<void(NodeId peer, GroupId group)>;
 
   // This object registers with `listeners` and never unregisters, so `listeners` must not deliver
   // events after this object is destroyed.
-  Notifications(Listeners& listeners, Send send) : listeners_(listeners), send_(std::move(send)) {}
+  ApplyNotifier(ApplyListeners& listeners, Send send)
+      : listeners_(listeners), send_(std::move(send)) {}
 
   void promise(GroupId group, NodeId peer) {
     if (!std::exchange(is_listening_, true)) {
@@ -82,7 +83,7 @@ class Notifications final : private state::AppliedListener {
     }
   }
 
-  Listeners& listeners_;
+  ApplyListeners& listeners_;
   Send send_;
   std::map<GroupId, std::set<NodeId>> promised_;
   // The groups about whose next entry this node has asked a peer to notify it. A group is never
@@ -95,22 +96,23 @@ class Group;
 class PeerOutboxes;
 class Peers;
 class Replicas;
-class Turns;
+class TurnScheduler;
 
-class Requests final : public RequestRouter, private ForwardRoutes, private Pacer::Host {
+class Requests final : public RequestRouter, private ForwardRoutes, private Pacer::Delegate {
  public:
-  struct Parts {
+  struct Dependencies {
     Replicas& replicas;
     Peers& peers;
-    Turns& turns;
-    const Founding& founding;
+    TurnScheduler& turns;
+    const Bootstrapper& founding;
     const Status& failure;  // the node's fatal disk error; no replica serves once it is set
-    // These two references are only passed on, to rpc::Calls and Notifications.
+    // These two references are only passed on, to rpc::Calls and ApplyNotifier.
     PeerOutboxes& outboxes;
-    Listeners& listeners;
+    ApplyListeners& listeners;
   };
 
-  Requests(const World& world, Context& context, const Parts& parts, uint64_t incarnation);
+  Requests(const Environment& world, Context& context, const Dependencies& parts,
+           uint64_t incarnation);
 
   // ---- from the clients of this node; see state::Proposer -------------------------------------
   void propose(const state::Command& command, state::Done&& done);
@@ -136,7 +138,7 @@ class Requests final : public RequestRouter, private ForwardRoutes, private Pace
 
   // ---- from its groups; see RequestRouter -------------------------------------------------------
   void take_back(GroupId id, const state::BatchCommand& command, state::Done done,
-                 TakenBack how) override;
+                 ReroutedCommand how) override;
   void hand_on(GroupId id, WaitingRead waiting) override;
   void outcome_known(GroupId id) override { forwarder_.go_on(id); }
   [[nodiscard]] Term term_led(GroupId id) const override;
@@ -180,7 +182,7 @@ class Requests final : public RequestRouter, private ForwardRoutes, private Pace
 
  private:
   // The implementation of ForwardRoutes.
-  [[nodiscard]] bool serve_here(Forwarded& request) override;
+  [[nodiscard]] bool serve_here(ForwardedRequest& request) override;
   [[nodiscard]] bool outcome_open(GroupId id) override;
   void overtake(GroupId id) override;
   [[nodiscard]] NodeId leader_of(GroupId id) override;
@@ -191,26 +193,26 @@ class Requests final : public RequestRouter, private ForwardRoutes, private Pace
   void call(NodeId target, std::string request, Duration timeout, Told done) override;
   [[nodiscard]] Instant now() const override { return context_.clock.now(); }
 
-  // The implementation of Pacer::Host.
+  // The implementation of Pacer::Delegate.
   [[nodiscard]] bool leads(GroupId id) const override;
   [[nodiscard]] state::LocalRead peek(GroupId id, state::ServiceId service,
                                       bool must_rest) override;
-  void pass(std::unique_ptr<Forwarded> request) override;
+  void pass(std::unique_ptr<ForwardedRequest> request) override;
 
   // Returns the local replica if it can propose the command now, or null if the command must be
   // forwarded.
   [[nodiscard]] Group* taker_of(const state::Command& command) const;
   // Like serve_here(), for a cache value that exists only in the leader's memory.
-  [[nodiscard]] bool serve_from_memory(CacheGate& gate, Forwarded& request) const;
+  [[nodiscard]] bool serve_from_memory(CacheGate& gate, ForwardedRequest& request) const;
   void on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer);
-  void forward(std::unique_ptr<Forwarded> command);
+  void forward(std::unique_ptr<ForwardedRequest> command);
   // True if refuses_clients() applies to a read, because the group may have newer data than this
   // node had when it last heard of the users' rights.
   [[nodiscard]] bool refuses_read(GroupId id, state::ReadMode mode) const;
-  [[nodiscard]] Status check_attempt(const Forwarded& request) const override;
+  [[nodiscard]] Status check_attempt(const ForwardedRequest& request) const override;
   void recheck_on_completion(const state::Query& query, state::Done& done) const;
   void refuse_client(GroupId id, state::Done& done) const;
-  void watch_for_timeout(Forwarded& command);
+  void watch_for_timeout(ForwardedRequest& command);
   void send_notification(NodeId peer, GroupId id);
   // Returns the consistency for a local read: normally `asked`, but eventual if the group has had
   // no leader for a while and Options::minority_reads allows stale reads.
@@ -221,16 +223,16 @@ class Requests final : public RequestRouter, private ForwardRoutes, private Pace
   const state::Registry& registry_;
   Replicas& replicas_;
   Peers& peers_;
-  Turns& turns_;
+  TurnScheduler& turns_;
   const Status& failure_;
-  const Founding& founding_;
+  const Bootstrapper& founding_;
   rpc::Outbox& outbox_;
   ResponseWindows windows_{ResponseWindows::kNodeBytes};
   rpc::Calls calls_;
   Forwarder forwarder_;
-  Repeater repeater_;
+  Retrier repeater_;
   Pacer pacer_;
-  Notifications notifications_;
+  ApplyNotifier notifications_;
   Instant serves_clients_until_ = Instant::never();
   UniqueFunction<std::vector<NodeId>(GroupId)> routes_;
   UniqueFunction<std::string(std::string_view)> answerer_;

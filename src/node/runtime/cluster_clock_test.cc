@@ -156,7 +156,7 @@ TEST(cluster_clock, ignores_a_peer_that_sends_no_clock_sample) {
 
 TEST(group_time, continues_from_the_newest_log_timestamp_until_the_clock_has_caught_up) {
   const Instant begin = Instant::from_nanos(5'000'000'000);
-  GroupTime time;
+  GroupClock time;
   time.learn(kTruth + kHour, begin);
   EXPECT_EQ(time.at(kTruth, begin), kTruth + kHour);
   const auto after = [&](Duration passed) {
@@ -170,7 +170,7 @@ TEST(group_time, continues_from_the_newest_log_timestamp_until_the_clock_has_cau
 // The leader sees each of its own entries again a little after it stamped it.
 TEST(group_time, does_not_drift_by_applying_its_own_timestamps) {
   Instant now = Instant::from_nanos(5'000'000'000);
-  GroupTime time;
+  GroupClock time;
   time.learn(kTruth + kHour, now);
   for (int i = 0; i < 8'000; ++i) {
     const Stamp stamp = time.at(kTruth, now);

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// CompletionMark: a high-water mark of the commands that this node has completed in one group, in
-// this process or any earlier one. If a command is at or above the mark on every replica, no client
-// has seen its result or any later result, so it can be skipped without losing an acknowledged
-// write.
+// CompletionWatermark: a high-water mark of the commands that this node has completed in one group,
+// in this process or any earlier one. If a command is at or above the mark on every replica, no
+// client has seen its result or any later result, so it can be skipped without losing an
+// acknowledged write.
 //
 // The mark lives in memory, because writing to a mapped file can block. It is copied to the crash
 // file only when the process ends or is likely to die (crash_guard.h). So it is unknown after a
@@ -19,7 +19,7 @@
 
 namespace quorate::node {
 
-class CompletionMark {
+class CompletionWatermark {
  public:
   struct Position {
     uint64_t entry;  // zero if the position is unknown
@@ -29,7 +29,7 @@ class CompletionMark {
 
   // Continues with the mark that the previous process has left in `saved`. If `saved` is null, the
   // mark is always unknown.
-  explicit CompletionMark(Position* saved)
+  explicit CompletionWatermark(Position* saved)
       : saved_(saved), mark_(saved == nullptr ? Position() : *saved), is_saved_(is_known()) {}
 
   // Makes an unknown mark known. REQUIRES: all entries that this node may have begun to apply, in

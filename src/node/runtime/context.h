@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// World, Context and Counters: the environment of a node, and the state that all its parts share.
+// Environment, Context and Counters: the environment of a node, and the state that all its parts
+// share.
 #pragma once
 
 #include <cstdint>
@@ -70,7 +71,7 @@ struct Counters {
 
 // Failures of background work that is retried. No client sees these errors, so the server reports
 // each kind in its log and as a metric.
-struct Retries {
+struct BackgroundFailures {
   struct Kind {
     uint64_t count = 0;
     Status last = {};
@@ -99,7 +100,7 @@ struct RequestTimeout {
 };
 
 // The environment of a node. All of it must outlive the node.
-struct World {
+struct Environment {
   env::Clock& clock;
   env::Timer& timer;
   env::Disk& disk;
@@ -122,19 +123,19 @@ struct Context {
   uint8_t active_level = 0;  // see Proposer::active_level(); 0 until the node has learned it
   Counters counters;
   WriteStalls write_stalls;
-  Retries retries;
+  BackgroundFailures retries;
   std::optional<RequestTimeout> request_timeout;
   // Scratch memory that all groups use in turn, so that thousands of groups do not each need their
   // own.
   raft::Ready ready;
   std::vector<wal::Record> records;
-  Fibers fibers;
+  FiberPool fibers;
   // The group, if any, that is retrying a log entry during which the previous process crashed. Only
   // one group may do so at a time, so that another crash can be blamed on the right entry; see
   // crash_guard.h.
   std::optional<GroupId> applies_suspect;
-  std::set<CompletionMark*> completion_marks;  // one for each replica
-  std::vector<Skip> skips = options.skips;     // including the confirmations since the start
+  std::set<CompletionWatermark*> completion_marks;    // one for each replica
+  std::vector<SkippedCommand> skips = options.skips;  // including the confirmations since the start
   // The time spent so far, in this iteration of the event loop, on serving reads immediately. Once
   // it exceeds a limit, further reads are queued for later iterations, so that a client with many
   // reads cannot block the node.

@@ -14,11 +14,11 @@ constexpr uint64_t kCrashFileLayout = 1;
 constexpr uint64_t kValidForAnyBoot = UINT64_MAX - kCrashFileLayout;
 
 // The guard with which the signal handler notes a crash while an entry is being applied (see
-// CrashGuard::Scope). It is thread-local because a signal handler cannot be given arguments.
+// CrashGuard::ApplyScope). It is thread-local because a signal handler cannot be given arguments.
 thread_local const CrashGuard* volatile guard_in_scope = nullptr;
 thread_local volatile uint64_t index_in_scope = 0;
 
-CrashFile::Record* crash_record_of(GroupId id, CrashFile* file) {
+CrashFile::CrashRecord* crash_record_of(GroupId id, CrashFile* file) {
   if (file == nullptr || id.value() >= file->groups.size()) {
     return nullptr;
   }
@@ -28,7 +28,7 @@ CrashFile::Record* crash_record_of(GroupId id, CrashFile* file) {
 }  // namespace
 
 void CrashFile::bind_to(uint64_t file_identity) {
-  for (Record& record : groups) {
+  for (CrashRecord& record : groups) {
     if (identity != 0 && identity != file_identity && record.mark.entry != 0) {
       record.mark = {};
     }
@@ -42,7 +42,7 @@ void CrashFile::bind_to(uint64_t file_identity) {
 void CrashFile::on_start(uint64_t current_boot) {
   const bool is_synced = valid_for == kValidForAnyBoot;
   const bool is_valid = is_synced || valid_for == current_boot + kCrashFileLayout;
-  for (Record& record : groups) {
+  for (CrashRecord& record : groups) {
     if (record.running == 0 && record.suspect == 0 && record.mark.entry == 0) {
       continue;
     }
@@ -65,7 +65,7 @@ void CrashFile::on_start(uint64_t current_boot) {
 }
 
 void CrashFile::on_clean_stop(const Options::Sync& sync) {
-  for (Record& record : groups) {
+  for (CrashRecord& record : groups) {
     if (record.crashes >= kCrashesToHalt) {
       record.crashes = kCrashesToHalt - 1;
     }
@@ -76,12 +76,12 @@ void CrashFile::on_clean_stop(const Options::Sync& sync) {
   }
 }
 
-CrashGuard::Scope::Scope(const CrashGuard& guard, Index index) {
+CrashGuard::ApplyScope::ApplyScope(const CrashGuard& guard, Index index) {
   index_in_scope = index.value();
   guard_in_scope = &guard;
 }
 
-CrashGuard::Scope::~Scope() { guard_in_scope = nullptr; }
+CrashGuard::ApplyScope::~ApplyScope() { guard_in_scope = nullptr; }
 
 void CrashGuard::on_fatal_signal() {
   if (const CrashGuard* const guard = guard_in_scope; guard != nullptr && guard->record_) {
@@ -91,7 +91,7 @@ void CrashGuard::on_fatal_signal() {
 }
 
 void CrashGuard::save_marks(const Context& context) {
-  for (CompletionMark* const mark : context.completion_marks) {
+  for (CompletionWatermark* const mark : context.completion_marks) {
     mark->save();
   }
 }
@@ -109,7 +109,7 @@ CrashGuard::CrashGuard(GroupId id, Context& context, Index last)
     // is durable.
     watched_until_ = std::max(last, Index(record_->suspect));
   }
-  for (const Skip& skip : context.skips) {
+  for (const SkippedCommand& skip : context.skips) {
     if (skip.command.group == id) {
       watched_until_ = std::max(watched_until_, skip.command.index);
     }
@@ -141,7 +141,7 @@ bool CrashGuard::must_halt(Index index) const {
 }
 
 std::optional<CommandId> CrashGuard::unconfirmed_skip(Index index) const {
-  for (const Skip& skip : context_.skips) {
+  for (const SkippedCommand& skip : context_.skips) {
     if (!skip.is_confirmed && skip.command.group == id_ && skip.command.index == index) {
       return skip.command;
     }
@@ -150,11 +150,11 @@ std::optional<CommandId> CrashGuard::unconfirmed_skip(Index index) const {
 }
 
 bool CrashGuard::skips(Index index, uint32_t command) const {
-  return std::ranges::count(context_.skips, Skip{{id_, index, command}, true}) != 0;
+  return std::ranges::count(context_.skips, SkippedCommand{{id_, index, command}, true}) != 0;
 }
 
 bool CrashGuard::must_step(Index index) const {
-  return is_suspect(index) || std::ranges::any_of(context_.skips, [&](const Skip& skip) {
+  return is_suspect(index) || std::ranges::any_of(context_.skips, [&](const SkippedCommand& skip) {
            return skip.command.group == id_ && skip.command.index == index;
          });
 }
@@ -163,7 +163,7 @@ void CrashGuard::record(Index index, uint32_t command) {
   if (record_ == nullptr) {
     return;
   }
-  progress_ = Progress::kRecorded;
+  progress_ = ApplyProgress::kRecorded;
   record_->running = index.value();
   if (index >= mark_.entry()) {
     mark_.save();
@@ -175,16 +175,16 @@ void CrashGuard::record(Index index, uint32_t command) {
 }
 
 void CrashGuard::on_pause(Index index, Instant now) {
-  if (progress_ == Progress::kNone) {
-    progress_ = Progress::kPaused;
+  if (progress_ == ApplyProgress::kNone) {
+    progress_ = ApplyProgress::kPaused;
     paused_at_ = now;
-  } else if (progress_ == Progress::kPaused && now - paused_at_ >= kLongEntry) {
+  } else if (progress_ == ApplyProgress::kPaused && now - paused_at_ >= kLongEntry) {
     record(index, 0);
   }
 }
 
 void CrashGuard::end_entry() {
-  if (progress_ == Progress::kRecorded && record_->running == record_->suspect) {
+  if (progress_ == ApplyProgress::kRecorded && record_->running == record_->suspect) {
     record_->suspect = 0;
     record_->crashes = 0;
     is_retrying_ = false;
@@ -193,10 +193,10 @@ void CrashGuard::end_entry() {
 }
 
 void CrashGuard::stop_recording() {
-  if (progress_ == Progress::kRecorded) {
+  if (progress_ == ApplyProgress::kRecorded) {
     record_->running = 0;
   }
-  progress_ = Progress::kNone;
+  progress_ = ApplyProgress::kNone;
   if (context_.applies_suspect == id_) {
     context_.applies_suspect.reset();
   }

@@ -37,12 +37,12 @@ namespace quorate::node {
 // stop, so it survives the death of the process but not that of the machine. All zeros is a valid
 // state. See docs/formats/directory.md.
 struct CrashFile {
-  struct Record {
+  struct CrashRecord {
     uint64_t running;  // the index of the entry that is being applied, or zero
     uint64_t suspect;  // the index of the entry that was being applied at the last crash, or zero
     uint32_t command;  // the position, within entry `suspect`, of the command that was started last
     uint32_t crashes;  // the number of consecutive crashes while entry `suspect` was applied
-    CompletionMark::Position mark;
+    CompletionWatermark::Position mark;
   };
 
   // Forgets the completion marks if this file is a copy, because the original data directory may
@@ -55,7 +55,7 @@ struct CrashFile {
   void on_clean_stop(const Options::Sync& sync);
 
   uint64_t valid_for;  // derived from the boot ID, or a constant after a clean stop
-  std::array<Record, kSlots + 1> groups;
+  std::array<CrashRecord, kSlots + 1> groups;
   uint64_t identity;  // see bind_to(); zero until its first call
 };
 
@@ -65,12 +65,12 @@ class CrashGuard {
   static constexpr Duration kRetryAfter = Duration::seconds(60);
 
   // Marks the entry that this thread is applying, for on_fatal_signal().
-  class Scope {
+  class ApplyScope {
    public:
-    Scope(const CrashGuard& guard, Index index);
-    ~Scope();
-    Scope(const Scope&) = delete;
-    Scope& operator=(const Scope&) = delete;
+    ApplyScope(const CrashGuard& guard, Index index);
+    ~ApplyScope();
+    ApplyScope(const ApplyScope&) = delete;
+    ApplyScope& operator=(const ApplyScope&) = delete;
   };
   // Records in the crash file which entry this thread is applying, if any. It is async-signal-safe.
   static void on_fatal_signal();
@@ -112,7 +112,7 @@ class CrashGuard {
     if (index >= watched_until_) {
       mark_.erase_saved();
     }
-    if (progress_ != Progress::kNone) [[unlikely]] {
+    if (progress_ != ApplyProgress::kNone) [[unlikely]] {
       end_entry();
     }
   }
@@ -140,13 +140,13 @@ class CrashGuard {
   [[nodiscard]] std::optional<CommandId> suspect() const;
   // Returns which entry and command crashed the node, and how often. REQUIRES: must_halt() has
   // returned true.
-  [[nodiscard]] const CrashFile::Record& crashes() const { return *record_; }
+  [[nodiscard]] const CrashFile::CrashRecord& crashes() const { return *record_; }
 
-  [[nodiscard]] CompletionMark& mark() { return mark_; }
-  [[nodiscard]] const CompletionMark& mark() const { return mark_; }
+  [[nodiscard]] CompletionWatermark& mark() { return mark_; }
+  [[nodiscard]] const CompletionWatermark& mark() const { return mark_; }
 
  private:
-  enum class Progress : uint8_t { kNone, kPaused, kRecorded };
+  enum class ApplyProgress : uint8_t { kNone, kPaused, kRecorded };
 
   [[nodiscard]] bool is_suspect(Index index) const {
     return record_ != nullptr && record_->suspect == index.value();
@@ -154,12 +154,12 @@ class CrashGuard {
   void end_entry();
 
   Index watched_until_;
-  Progress progress_ = Progress::kNone;  // the state of the entry that is being applied
+  ApplyProgress progress_ = ApplyProgress::kNone;  // the state of the entry that is being applied
   bool is_retrying_ = false;
   const GroupId id_;
   Context& context_;
-  CrashFile::Record* const record_;  // null if the node has no CrashFile
-  CompletionMark mark_;
+  CrashFile::CrashRecord* const record_;  // null if the node has no CrashFile
+  CompletionWatermark mark_;
   Instant paused_at_;  // when the current entry first yielded to the event loop
   Instant halted_at_ = Instant::never();
   std::optional<CommandId> awaited_skip_;

@@ -34,13 +34,13 @@ constexpr size_t kIdleFibersMax = 4;
 
 // The exceptions that a thread is handling, as the Itanium C++ ABI defines them (section 2.2.2).
 // Fibers share a thread, so this state is swapped when they switch.
-struct Exceptions {
+struct ExceptionGlobals {
   void* caught = nullptr;
   unsigned int uncaught = 0;
 };
 
-Exceptions exchange_exceptions(const Exceptions& next) {
-  Exceptions before;
+ExceptionGlobals exchange_exceptions(const ExceptionGlobals& next) {
+  ExceptionGlobals before;
   void* const of_thread = abi::__cxa_get_globals();
   std::memcpy(&before, of_thread, sizeof(before));
   std::memcpy(of_thread, &next, sizeof(next));
@@ -100,7 +100,7 @@ bool Fiber::resume() {
 // So the thread's exception state is saved and restored around the switch.
 void Fiber::pause() {
   ASSERT(job_ != nullptr);
-  const Exceptions own = exchange_exceptions({});
+  const ExceptionGlobals own = exchange_exceptions({});
   switch_to(caller_, own_);
   exchange_exceptions(own);
 }
@@ -118,7 +118,7 @@ void Fiber::serve(void* caller) noexcept {
   }
 }
 
-void Fiber::switch_to(Side& target, [[maybe_unused]] Side& source) {
+void Fiber::switch_to(StackContext& target, [[maybe_unused]] StackContext& source) {
 #ifdef QUORATE_FOLLOWS_STACKS
   void* frames = nullptr;
   __sanitizer_start_switch_fiber(&frames, target.bottom, target.bytes);
@@ -132,7 +132,7 @@ void Fiber::switch_to(Side& target, [[maybe_unused]] Side& source) {
 #endif
 }
 
-std::unique_ptr<Fiber> Fibers::acquire() {
+std::unique_ptr<Fiber> FiberPool::acquire() {
   if (idle_.empty()) {
     return Fiber::make();
   }
@@ -141,7 +141,7 @@ std::unique_ptr<Fiber> Fibers::acquire() {
   return fiber;
 }
 
-void Fibers::give_back(std::unique_ptr<Fiber> fiber) {
+void FiberPool::give_back(std::unique_ptr<Fiber> fiber) {
   if (idle_.size() < kIdleFibersMax) {
     idle_.push_back(std::move(fiber));
   }

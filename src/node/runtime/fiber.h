@@ -39,7 +39,7 @@ class Fiber {
  private:
   // The saved state of a stack, either the fiber's or its caller's. Only the sanitizers need the
   // fields after `context`.
-  struct Side {
+  struct StackContext {
     void* context = nullptr;
     const void* bottom = nullptr;
     size_t bytes = 0;
@@ -48,17 +48,17 @@ class Fiber {
 
   explicit Fiber(char* memory);
   [[noreturn]] void serve(void* caller) noexcept;
-  void switch_to(Side& target, Side& source);
+  void switch_to(StackContext& target, StackContext& source);
 
   char* const memory_;
   Job* job_ = nullptr;
-  Side own_;
-  Side caller_;
+  StackContext own_;
+  StackContext caller_;
 };
 
 // A pool of the node's unused fibers. A job that does not pause finishes before the next job
 // starts, so one fiber is usually enough.
-class Fibers {
+class FiberPool {
  public:
   // Returns null if there is no memory for a new stack.
   [[nodiscard]] std::unique_ptr<Fiber> acquire();

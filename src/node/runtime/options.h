@@ -28,11 +28,11 @@ using TouchedKeys = coherence::TouchedLines;
 // The options of a node's cache.
 struct CacheOptions {
   // The rules that say which responses may be cached. If empty, caching is off.
-  coherence::Rules rules;
+  coherence::CachingRules rules;
   // The lock for this node's cache, or null if only the node's thread reads it. The threads of an
   // embedding application can read the cache, but not the state machines. So if the lock is set,
   // the node caches data for them even from the groups that it leads.
-  coherence::Exclusion* shared = nullptr;
+  coherence::CacheMutex* shared = nullptr;
 
   // Returns the cached keys that a command may make stale. Without rules, it assumes all keys.
   [[nodiscard]] TouchedKeys touched_by(state::ServiceId service, std::string_view body) const {
@@ -57,9 +57,10 @@ struct Peer {
 // Estimate read the state machine, possibly while a long command is paused halfway. Only lookups of
 // single records are safe then, so an estimate that needs a range scan (`is_search`) is never made
 // during such a pause.
-struct Costs {
+struct CostEstimators {
   using Test = bool (*)(std::string_view request);
-  using Estimate = uint64_t (*)(std::string_view request, const state::Hosted& machine, Stamp now);
+  using Estimate = uint64_t (*)(std::string_view request, const state::AnyMachine& machine,
+                                Stamp now);
 
   state::ServiceId service;
   Test may_copy;
@@ -70,7 +71,7 @@ struct Costs {
 };
 
 // Identifies the source of a speculative command, for fair scheduling (fair_queue.h).
-struct Sender {
+struct FairnessKey {
   uint32_t user = 0;    // a hash of the user's name
   uint32_t script = 0;  // a hash of the user's name and the script; zero if unknown
 };
@@ -80,7 +81,7 @@ struct CrashFile;
 using state::CommandId;
 
 // A committed command that the operator wants skipped, because it crashes the nodes.
-struct Skip {
+struct SkippedCommand {
   // Returns the name of the file with which the operator asks for the skip. It ends in a checksum,
   // because a mistyped number could name a future log entry, and stop a healthy group much later.
   // The checksum for a confirmed skip is different and never printed, so only a node can create
@@ -92,7 +93,7 @@ struct Skip {
 
   CommandId command;
   bool is_confirmed = false;  // true once it is certain that no replica has completed the command
-  bool operator==(const Skip&) const = default;
+  bool operator==(const SkippedCommand&) const = default;
 };
 
 struct Options {
@@ -140,10 +141,10 @@ struct Options {
   size_t block = 64;
   CacheOptions cache;
   // Estimates the cost of requests for throttling. If not set, only a request's size counts.
-  std::optional<Costs> costs;
+  std::optional<CostEstimators> costs;
   // Finds out who has sent a speculative command. By default, all have the same sender.
-  Sender (*sender_of)(const state::BatchCommand& command) = [](const state::BatchCommand&) {
-    return Sender();
+  FairnessKey (*sender_of)(const state::BatchCommand& command) = [](const state::BatchCommand&) {
+    return FairnessKey();
   };
   // Returns a hash that identifies the kind of a query whose user is unknown. If reads queue up,
   // each such flow gets the same share of the time as a user.
@@ -165,7 +166,7 @@ struct Options {
   using Sync = std::function<Status()>;
   Sync sync_crash_file = [] { return Status::success(); };
   // The node never applies these commands. Each must be listed only once.
-  std::vector<Skip> skips;
+  std::vector<SkippedCommand> skips;
   // Names a command in messages for the operator. May be null.
   std::string (*name_of_command)(const state::BatchCommand& command) = nullptr;
   // Durably saves a command that has halted its group or is about to be skipped, and returns the

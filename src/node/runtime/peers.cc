@@ -89,8 +89,8 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
     partners_.try_emplace(peer);
   }
   const raft::Options& options = context_.options.raft;
-  const rpc::Distances::Habits habits{is_frequent ? options.heartbeat_interval : kStrangersPause,
-                                      options.election_timeout_min};
+  const rpc::RoundTripTimes::PeerSettings habits{
+      is_frequent ? options.heartbeat_interval : kStrangersPause, options.election_timeout_min};
   outbox.add(peer, GroupId(), rpc::ItemKind::kTiming,
              [&](std::string& out) { distances_.write(peer, habits, context_.clock.now(), out); });
 }
@@ -105,11 +105,11 @@ bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_lived) {
     context_.clock.on_reading(from, bytes.substr(rpc::Liveness::kBeatBytes), context_.now);
     on_report(from, bytes);
   }
-  const rpc::Heard heard = liveness_.on_beat(from, bytes, context_.now);
-  if (heard == rpc::Heard::kMalformed) {
+  const rpc::LivenessChange heard = liveness_.on_beat(from, bytes, context_.now);
+  if (heard == rpc::LivenessChange::kMalformed) {
     ++context_.counters.messages_bad;
   }
-  return heard == rpc::Heard::kReturned || heard == rpc::Heard::kRestarted;
+  return heard == rpc::LivenessChange::kReturned || heard == rpc::LivenessChange::kRestarted;
 }
 
 void Peers::on_report(NodeId from, std::string_view heartbeat) {
@@ -124,7 +124,7 @@ void Peers::on_report(NodeId from, std::string_view heartbeat) {
     report.memory = {reader.varint(), reader.boolean()};
   }
   if (reader.left() > 0) {
-    report.timestamps = static_cast<NodeReport::Timestamps>(reader.u8());
+    report.timestamps = static_cast<NodeReport::TimestampSkew>(reader.u8());
   }
   if (reader.left() > 0) {
     report.live_peers = reader.varint();
@@ -145,7 +145,7 @@ NodeReport Peers::report_of(NodeId node) const {
   return found->second;
 }
 
-bool Peers::has_live_peer_with(NodeReport::Timestamps timestamps) const {
+bool Peers::has_live_peer_with(NodeReport::TimestampSkew timestamps) const {
   return std::ranges::any_of(reports_, [&](const auto& each) {
     return each.second.timestamps == timestamps && is_alive(each.first);
   });
@@ -163,11 +163,11 @@ uint64_t Peers::lowest_write_rate(const raft::Config& members) const {
 }
 
 bool Peers::on_timing(NodeId from, std::string_view bytes) {
-  const rpc::Distances::Change change = distances_.on_item(from, bytes, context_.now);
-  if (change == rpc::Distances::Change::kMalformed) {
+  const rpc::RoundTripTimes::UpdateResult change = distances_.on_item(from, bytes, context_.now);
+  if (change == rpc::RoundTripTimes::UpdateResult::kMalformed) {
     ++context_.counters.messages_bad;
   }
-  if (change != rpc::Distances::Change::kChanged) {
+  if (change != rpc::RoundTripTimes::UpdateResult::kChanged) {
     return false;
   }
   // Set the peer's failure timeout so that it tolerates one lost heartbeat, followed by a slow one.
@@ -214,8 +214,8 @@ bool Peers::is_partner(NodeId peer, bool has_lived) const {
 //
 // Nodes may have different settings, as in a rolling restart. That is safe: each peer reports its
 // loyalty before its first Raft response, and thus before a lease can rely on that peer.
-raft::Timing Peers::timing_of(const raft::Config& members, bool leads) const {
-  raft::Timing timing;
+raft::PeerTiming Peers::timing_of(const raft::Config& members, bool leads) const {
+  raft::PeerTiming timing;
   for (const NodeId member : raft::members(members)) {
     const bool votes = raft::is_voter(members, member);
     if (votes || leads) {

@@ -34,7 +34,10 @@ namespace quorate::node {
 class PeerOutboxes {
  public:
   PeerOutboxes(env::Net& net, Counters& counters)
-      : net_(net), counters_(counters), ordered_(net), express_(net, rpc::Outbox::Order::kFirst) {}
+      : net_(net),
+        counters_(counters),
+        ordered_(net),
+        express_(net, rpc::Outbox::SendPriority::kFirst) {}
 
   [[nodiscard]] rpc::Outbox& ordered() { return ordered_; }
   // Returns the outbox for a short message whose order does not matter. If much data is queued for
@@ -87,14 +90,14 @@ class PeerOutboxes {
 
 // A node reports these facts about itself in each heartbeat.
 struct NodeReport {
-  struct Memory {
+  struct MemoryPressure {
     uint64_t short_services = 0;  // one bit for each service that lacks the memory to grow
     bool has_reserve = true;      // see Proposer::has_memory_reserve()
   };
   // Says whether the log timestamps of this node's replicas are far ahead of the cluster's clock.
-  enum class Timestamps : uint8_t {
+  enum class TimestampSkew : uint8_t {
     kCurrent = 0,
-    kAhead = 1,    // happens if all machines reboot with their clocks set back; see GroupTime
+    kAhead = 1,    // happens if all machines reboot with their clocks set back; see GroupClock
     kUnknown = 2,  // the node has just started
   };
 
@@ -104,8 +107,8 @@ struct NodeReport {
   // The bytes per second that each group may log while this node's snapshots cannot keep up
   // (SnapshotBacklog). Zero if there is no limit.
   uint64_t write_rate_max = 0;
-  Memory memory = {};
-  Timestamps timestamps = Timestamps::kCurrent;
+  MemoryPressure memory = {};
+  TimestampSkew timestamps = TimestampSkew::kCurrent;
   uint64_t live_peers = 0;  // how many other nodes this node hears from; zero if unknown
 
   [[nodiscard]] bool reaches_fewer_than(const NodeReport& other) const {
@@ -147,7 +150,7 @@ class Peers {
   // ---- heartbeats -------------------------------------------------------------------------------
   // Sends the node-level heartbeats that are due. During cluster bootstrap (`has_lived` is false),
   // every peer gets a heartbeat in each interval, because the initial nodes wait for each other.
-  // Each heartbeat carries `stage`, this node's bootstrap progress (Founding::stage()).
+  // Each heartbeat carries `stage`, this node's bootstrap progress (Bootstrapper::stage()).
   void send_heartbeats(std::string_view stage, bool has_lived);
   // Returns the status that this node will send in its next heartbeats, for the caller to update.
   [[nodiscard]] NodeReport& own_report() { return own_report_; }
@@ -157,7 +160,8 @@ class Peers {
   // Handles a peer's heartbeat. Returns true if the peer was considered dead until now, or has
   // restarted.
   [[nodiscard]] bool on_heartbeat(NodeId from, std::string_view bytes, bool has_lived);
-  // Handles a peer's timing message (rpc::Distances). Returns true if timing_of() may have changed.
+  // Handles a peer's timing message (rpc::RoundTripTimes). Returns true if timing_of() may have
+  // changed.
   [[nodiscard]] bool on_timing(NodeId from, std::string_view bytes);
   // Returns the peers that have become silent since the last call.
   [[nodiscard]] std::vector<NodeId> take_lost() { return liveness_.take_lost(context_.now); }
@@ -181,7 +185,7 @@ class Peers {
   }
   // True if this node was removed from the cluster.
   [[nodiscard]] bool is_removed() const { return is_removed_; }
-  [[nodiscard]] const rpc::Distances& distances() const { return distances_; }
+  [[nodiscard]] const rpc::RoundTripTimes& distances() const { return distances_; }
   // Returns the status from a node's last heartbeat, however old that heartbeat is.
   [[nodiscard]] NodeReport report_of(NodeId node) const;
   // Returns the limit on a group's write rate in bytes per second: the lowest that any of its live
@@ -192,7 +196,7 @@ class Peers {
     }
     return lowest_write_rate(members);
   }
-  [[nodiscard]] bool has_live_peer_with(NodeReport::Timestamps timestamps) const;
+  [[nodiscard]] bool has_live_peer_with(NodeReport::TimestampSkew timestamps) const;
   // Returns the newest data format (format level) that a node supports, according to its last
   // heartbeat, or 0 if no heartbeat has arrived.
   [[nodiscard]] uint8_t level_of(NodeId node) const {
@@ -201,7 +205,7 @@ class Peers {
     }
     return liveness_.level_of(node);
   }
-  [[nodiscard]] raft::Timing timing_of(const raft::Config& members, bool leads) const;
+  [[nodiscard]] raft::PeerTiming timing_of(const raft::Config& members, bool leads) const;
 
  private:
   [[nodiscard]] static bool has(const std::vector<NodeId>& nodes, NodeId node) {
@@ -220,8 +224,8 @@ class Peers {
   std::vector<NodeId> former_;  // the peers that were removed from the cluster
   bool is_removed_ = false;
   rpc::Liveness liveness_;
-  rpc::Distances distances_;
-  NodeReport own_report_ = {.flush_time = {}, .timestamps = NodeReport::Timestamps::kUnknown};
+  rpc::RoundTripTimes distances_;
+  NodeReport own_report_ = {.flush_time = {}, .timestamps = NodeReport::TimestampSkew::kUnknown};
   std::map<NodeId, NodeReport> reports_;
   // True if any node reported a write rate limit at the time of the last send_heartbeats().
   bool is_any_rate_limited_ = false;

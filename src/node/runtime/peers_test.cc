@@ -74,7 +74,7 @@ TEST_F(PeersTest, the_write_rate_that_a_voter_asks_for_applies_while_it_is_alive
   beat();
   const Buffer frame = Buffer::copy(wire_.last_frame);
   rpc::FrameReader reader(frame);
-  rpc::Item heartbeat;
+  rpc::FrameItem heartbeat;
   ASSERT_TRUE(reader.next(heartbeat));
   EXPECT_TRUE(peers_.on_heartbeat(peer, heartbeat.bytes.view(), true));
   peers_.own_report().write_rate_max = 0;

@@ -7,7 +7,7 @@
 
 namespace quorate::node {
 
-void Ticks::activate(Ticked& group) {
+void Ticker::activate(Tickable& group) {
   if (group.gets_ticks()) {
     active_[group.place_].next = Instant();
     return;
@@ -23,7 +23,7 @@ void Ticks::activate(Ticked& group) {
   }
 }
 
-void Ticks::deactivate(Ticked& group) {
+void Ticker::deactivate(Tickable& group) {
   if (!group.gets_ticks()) {
     return;
   }
@@ -31,17 +31,17 @@ void Ticks::deactivate(Ticked& group) {
   active_[group.place_] = active_.back();
   active_[group.place_].group->place_ = group.place_;
   active_.pop_back();
-  group.place_ = Ticked::kNoPlace;
+  group.place_ = Tickable::kNoPlace;
 }
 
-void Ticks::await(Ticked& group) {
+void Ticker::await(Tickable& group) {
   if (!group.dirty && group.gets_ticks()) {
     ASSERT(active_[group.place_].group == &group);
     active_[group.place_].next = group.next_tick(context_.now);
   }
 }
 
-void Ticks::arm(bool is_idle) {
+void Ticker::arm(bool is_idle) {
   tick_at_ = context_.clock.now() + context_.options.tick;
   if (active_.empty() && is_idle) {
     tick_at_ = std::max(tick_at_, beat_at_);
@@ -59,7 +59,7 @@ void Ticks::arm(bool is_idle) {
 // buffers. Checking timeouts first would depose healthy leaders, in thousands of groups at once. So
 // one tick is skipped, to read the input first. The tick after a skipped one always runs, so that a
 // node that stalls constantly still gets ticks.
-bool Ticks::begin() {
+bool Ticker::begin() {
   stall_seen_ = context_.now - ticked_at_ > kStall && !stall_seen_;
   ticked_at_ = context_.now;
   if (stall_seen_) {
@@ -68,13 +68,13 @@ bool Ticks::begin() {
   return !stall_seen_;
 }
 
-void Ticks::tick_groups() {
+void Ticker::tick_groups() {
   for (size_t i = 0; i < active_.size();) {
     if (active_[i].next > context_.now) {
       ++i;
       continue;
     }
-    Ticked& group = *active_[i].group;
+    Tickable& group = *active_[i].group;
     ASSERT(group.place_ == i);
     // A dirty group has pending work, so tick it after that work. If the work sends log entries to
     // the followers, the tick may no longer need to send a heartbeat or the commit index.
@@ -95,7 +95,7 @@ void Ticks::tick_groups() {
   }
 }
 
-bool Ticks::take_beat() {
+bool Ticker::take_beat() {
   if (context_.now < beat_at_) {
     return false;
   }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Ticks: the one timer of a node, and the list of groups that need it.
+// Ticker: the one timer of a node, and the list of groups that need it.
 //
 // A group is "quiet" if it is idle and sends no heartbeats. Quiet groups are not in the list, so
 // thousands of them cost nothing. Every other group says when it needs its next tick. If all groups
@@ -17,9 +17,9 @@
 namespace quorate::node {
 
 // The interface that a group implements to receive timer ticks.
-class Ticked {
+class Tickable {
  public:
-  virtual ~Ticked() = default;
+  virtual ~Tickable() = default;
   virtual void tick(Instant now) = 0;
   [[nodiscard]] virtual bool wants_ticks() const = 0;
   // Returns when tick() must be called next, assuming that the group gets no input until then.
@@ -27,32 +27,32 @@ class Ticked {
 
   [[nodiscard]] bool gets_ticks() const { return place_ != kNoPlace; }
 
-  bool dirty = false;     // set by Turns while the group is scheduled for work()
-  bool tick_due = false;  // a tick was postponed; Turns delivers it after work()
+  bool dirty = false;     // set by TurnScheduler while the group is scheduled for work()
+  bool tick_due = false;  // a tick was postponed; TurnScheduler delivers it after work()
 
  private:
-  friend class Ticks;
+  friend class Ticker;
   static constexpr uint32_t kNoPlace = UINT32_MAX;
-  uint32_t place_ = kNoPlace;  // its index in Ticks::active_
+  uint32_t place_ = kNoPlace;  // its index in Ticker::active_
 };
 
-class Ticks {
+class Ticker {
  public:
   // A tick that comes this late shows that the process was suspended or starved.
   static constexpr Duration kStall = Duration::millis(50);
 
   // `fired` is called when the timer expires. It must call arm() before it returns.
-  Ticks(Context& context, UniqueFunction<void()> fired)
+  Ticker(Context& context, UniqueFunction<void()> fired)
       : context_(context), fired_(std::move(fired)) {}
-  ~Ticks() { context_.timer.cancel(timer_); }
-  Ticks(const Ticks&) = delete;
-  Ticks& operator=(const Ticks&) = delete;
+  ~Ticker() { context_.timer.cancel(timer_); }
+  Ticker(const Ticker&) = delete;
+  Ticker& operator=(const Ticker&) = delete;
 
   // Makes the group receive the next tick, and further ticks while its wants_ticks() is true.
-  void activate(Ticked& group);
-  void deactivate(Ticked& group);
+  void activate(Tickable& group);
+  void deactivate(Tickable& group);
   // Schedules the group's next tick. Call it when the group has finished its pending work.
-  void await(Ticked& group);
+  void await(Tickable& group);
 
   // Sets the timer for the next tick. `is_idle` says that the node has no periodic work of its own.
   // If the node is idle and no group needs ticks, the timer waits for the next heartbeat between
@@ -66,14 +66,14 @@ class Ticks {
   [[nodiscard]] bool take_beat();
 
  private:
-  struct Active {
-    Ticked* group;
+  struct ActiveGroup {
+    Tickable* group;
     Instant next;  // no tick is needed before this time
   };
 
   Context& context_;
   UniqueFunction<void()> fired_;
-  std::vector<Active> active_;
+  std::vector<ActiveGroup> active_;
   Instant beat_at_;
   Instant ticked_at_;
   Instant tick_at_;          // when the next tick is due

@@ -8,7 +8,7 @@
 namespace quorate::node {
 namespace {
 
-struct CountedTicks final : Ticked {
+struct CountedTicks final : Tickable {
   void tick(Instant) override { ++ticks; }
   [[nodiscard]] bool wants_ticks() const override { return wants; }
   [[nodiscard]] Instant next_tick(Instant now) const override { return now + Duration::millis(20); }
@@ -17,7 +17,7 @@ struct CountedTicks final : Ticked {
 };
 
 TEST_F(OnePart, a_group_is_ticked_on_demand_and_only_after_its_pending_work) {
-  Ticks ticks(context_, [] {});
+  Ticker ticks(context_, [] {});
   CountedTicks quiet, busy, dirty;
   quiet.wants = false;
   dirty.dirty = true;
@@ -36,10 +36,10 @@ TEST_F(OnePart, a_group_is_ticked_on_demand_and_only_after_its_pending_work) {
 }
 
 TEST_F(OnePart, one_tick_is_skipped_after_a_stall_but_never_two) {
-  Ticks ticks(context_, [] {});
-  pass(Ticks::kStall * 2);
+  Ticker ticks(context_, [] {});
+  pass(Ticker::kStall * 2);
   EXPECT_FALSE(ticks.begin());
-  pass(Ticks::kStall * 2);
+  pass(Ticker::kStall * 2);
   EXPECT_TRUE(ticks.begin());
   EXPECT_EQ(context_.counters.stalls, 1u);
 }
@@ -47,7 +47,7 @@ TEST_F(OnePart, one_tick_is_skipped_after_a_stall_but_never_two) {
 TEST_F(OnePart, an_idle_node_sleeps_until_its_heartbeat_or_until_a_group_is_active) {
   options_.raft.heartbeat_interval = Duration::seconds(1);
   int fired = 0;
-  Ticks ticks(context_, [&fired] { ++fired; });
+  Ticker ticks(context_, [&fired] { ++fired; });
   EXPECT_TRUE(ticks.take_beat());
   ticks.arm(true);
   pass(options_.tick * 4);

@@ -23,7 +23,7 @@ namespace quorate::node {
 struct HomeCall {
   GroupId group;
   std::string body;
-  bool changes = false;  // false for a read, whose response starts with a coherence::Fill
+  bool changes = false;  // false for a read, whose response starts with a coherence::FillHeader
   Instant deadline;
   NodeId keeper;  // for a read: the node that may cache the response
   state::Done done;
@@ -55,7 +55,7 @@ class CacheGate {
   [[nodiscard]] virtual bool take_waiting() = 0;
 
   // ---- requests from other caches ---------------------------------------------------------------
-  // Appends a header (coherence::Fill) to `answer`. The header tells the requesting node,
+  // Appends a header (coherence::FillHeader) to `answer`. The header tells the requesting node,
   // `read.keeper`, whether it may cache the response, and for how long. `time` is the time of the
   // read.
   virtual void write_fill(const WaitingRead& read, Stamp time, std::string& answer) = 0;

@@ -14,9 +14,9 @@ namespace {
 // enabled yet. The leader then retries at this interval until the upgrade is finalized.
 constexpr Duration kUpgradePause = Duration::seconds(1);
 
-class HeardAt final : public state::Heard {
+class HeartbeatsAt final : public state::HeartbeatView {
  public:
-  HeardAt(const state::Leases& leases, Instant at) : leases_(leases), at_(at) {}
+  HeartbeatsAt(const state::Leases& leases, Instant at) : leases_(leases), at_(at) {}
   [[nodiscard]] Duration silence_of(state::ServiceId service,
                                     std::string_view subject) const override {
     return leases_.silence_of(service, subject, at_);
@@ -29,7 +29,7 @@ class HeardAt final : public state::Heard {
 
 }  // namespace
 
-bool Expiry::check(Stamp time, Instant now) {
+bool ExpiryDriver::check(Stamp time, Instant now) {
   if (!std::exchange(is_known_, true)) {
     next_ = state_.machine().next_due();
   }
@@ -37,10 +37,10 @@ bool Expiry::check(Stamp time, Instant now) {
   return command_.empty() && next_ <= time;
 }
 
-void Expiry::make_command(Stamp time, Instant now, uint8_t level) {
+void ExpiryDriver::make_command(Stamp time, Instant now, uint8_t level) {
   ASSERT(index_.none() && command_.empty(), "only one expiry command may be in flight");
   state::BatchWriter batch;
-  const Duration pause = state_.machine().add_due_commands(time, HeardAt(leases_, now), batch);
+  const Duration pause = state_.machine().add_due_commands(time, HeartbeatsAt(leases_, now), batch);
   if (batch.level() > level) {  // the upgrade has not been finalized
     again_ = now + kUpgradePause;
   } else if (batch.empty()) {
@@ -50,13 +50,13 @@ void Expiry::make_command(Stamp time, Instant now, uint8_t level) {
   }
 }
 
-void Expiry::drop_command() {
+void ExpiryDriver::drop_command() {
   index_ = Index();
   again_ = Instant();
   command_ = Buffer();
 }
 
-void Expiry::hear(const WaitingRead& beat, Instant now) {
+void ExpiryDriver::hear(const WaitingRead& beat, Instant now) {
   const state::GroupMachine& machine = state_.machine();
   std::vector<std::string> subjects;
   machine.subjects(beat.service, beat.body, subjects);
@@ -68,7 +68,7 @@ void Expiry::hear(const WaitingRead& beat, Instant now) {
   }
 }
 
-void Expiry::keep(WaitingRead beat) {
+void ExpiryDriver::keep(WaitingRead beat) {
   ASSERT(must_beats_wait());
   if (beats_.size() >= limits::kPendingRequestsMax) {
     beat.done(Status(Code::kResourceExhausted, "too many heartbeats are waiting; retry later"), {},
@@ -78,7 +78,7 @@ void Expiry::keep(WaitingRead beat) {
   }
 }
 
-void Expiry::refuse_beats() {
+void ExpiryDriver::refuse_beats() {
   for (WaitingRead& beat : take_beats()) {
     beat.done(Status(Code::kUnavailable,
                      "the heartbeat was not confirmed: the leader changed or timed out"),
@@ -86,7 +86,7 @@ void Expiry::refuse_beats() {
   }
 }
 
-Instant Expiry::next_check(Instant now, Duration within) const {
+Instant ExpiryDriver::next_check(Instant now, Duration within) const {
   if (!has_next() || !index_.none()) {
     return Instant::never();
   }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Expiry: finds what has expired in a leader's state machine, such as a TTL or a lease, and creates
-// the command that removes it. At most one expiry command is in flight.
+// ExpiryDriver: finds what has expired in a leader's state machine, such as a TTL or a lease, and
+// creates the command that removes it. At most one expiry command is in flight.
 //
 //   check() --> make_command() --> caches are invalidated --> proposed() --> on_entry()
 //
@@ -21,9 +21,10 @@
 
 namespace quorate::node {
 
-class Expiry {
+class ExpiryDriver {
  public:
-  explicit Expiry(const GroupState& state) : state_(state), next_(state.machine().next_due()) {}
+  explicit ExpiryDriver(const GroupState& state)
+      : state_(state), next_(state.machine().next_due()) {}
 
   // ---- the command ------------------------------------------------------------------------------
   // Returns true if the leader may look for expired data now: the previous expiry command has been

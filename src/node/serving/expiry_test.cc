@@ -10,8 +10,8 @@ namespace {
 
 TEST_F(OnePart, one_expiry_command_is_under_way_at_a_time_and_heartbeats_wait_for_it) {
   GroupState state = new_state();
-  Expiry expiry(state);
-  const auto second = kv::Lifetime::lasting(Duration::seconds(1));
+  ExpiryDriver expiry(state);
+  const auto second = kv::Expiration::lasting(Duration::seconds(1));
   ASSERT_TRUE(apply(state, next_entry(state, batch_of(put_of("k", second)))).ok());
   expiry.on_applied();
   EXPECT_TRUE(expiry.wants_check(context_.now));

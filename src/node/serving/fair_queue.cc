@@ -16,7 +16,7 @@ constexpr uint32_t kFastScripts = 0;
 
 }  // namespace
 
-void FairQueue::charge(Sender sender, Duration time) {
+void FairQueue::charge(FairnessKey sender, Duration time) {
   users_.charge(sender.user, time);
   // Fast scripts must advance the clock too, or a script that was slow once would stay behind them.
   scripts_.charge(time >= kSlowScript ? sender.script : kFastScripts, time);

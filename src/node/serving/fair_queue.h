@@ -27,15 +27,15 @@ class FairQueue {
   static constexpr Duration kSlowScript = Duration::millis(10);
 
   // Says how far a sender is ahead of its fair share. The lowest rank runs first.
-  struct Rank {
+  struct FairShareRank {
     Duration user;
     Duration script;
-    auto operator<=>(const Rank&) const = default;
+    auto operator<=>(const FairShareRank&) const = default;
   };
 
   // Records that a command of this sender has run for `time`.
-  void charge(Sender sender, Duration time);
-  [[nodiscard]] Rank rank_of(Sender sender) const {
+  void charge(FairnessKey sender, Duration time);
+  [[nodiscard]] FairShareRank rank_of(FairnessKey sender) const {
     return {users_.ahead(sender.user), scripts_.ahead(sender.script)};
   }
 

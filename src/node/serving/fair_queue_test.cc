@@ -10,9 +10,9 @@
 namespace quorate::node {
 namespace {
 
-constexpr Sender kAda = {.user = 1, .script = 10};
-constexpr Sender kAdasOtherScript = {.user = 1, .script = 11};
-constexpr Sender kBob = {.user = 2, .script = 20};
+constexpr FairnessKey kAda = {.user = 1, .script = 10};
+constexpr FairnessKey kAdasOtherScript = {.user = 1, .script = 11};
+constexpr FairnessKey kBob = {.user = 2, .script = 20};
 
 TEST(fair_queue, two_busy_users_get_equal_time_however_long_their_scripts_take) {
   FairQueue queue;
@@ -32,11 +32,11 @@ TEST(fair_queue, two_busy_users_get_equal_time_however_long_their_scripts_take) 
 
 TEST(fair_queue, a_fast_user_goes_before_any_number_of_slow_ones) {
   FairQueue queue;
-  const std::array<Sender, 3> slow = {{{.user = 3}, {.user = 4}, {.user = 5}}};
+  const std::array<FairnessKey, 3> slow = {{{.user = 3}, {.user = 4}, {.user = 5}}};
   for (size_t turn = 0; turn < 30; ++turn) {
     queue.charge(slow[turn % slow.size()], Duration::seconds(5));
     queue.charge(kBob, Duration::millis(20));
-    for (const Sender other : std::span(slow).first(std::min(turn + 1, slow.size()))) {
+    for (const FairnessKey other : std::span(slow).first(std::min(turn + 1, slow.size()))) {
       ASSERT_LT(queue.rank_of(kBob), queue.rank_of(other)) << turn;
     }
   }

@@ -35,7 +35,7 @@ constexpr size_t kSplitBytesMax = 32 * 1024 * 1024;
 }  // namespace
 
 void Proposals::add(const state::Command& command, state::Done&& done, Instant deadline,
-                    std::optional<Sender> sender) {
+                    std::optional<FairnessKey> sender) {
   const bool is_speculative = sender.has_value();
   const bool is_own = command.session == state::kOwnSession;
   if (!has_batch()) {
@@ -98,7 +98,7 @@ std::map<Key, Proposals::Batch> Proposals::partition(Batch batch, const KeyOf& k
   state::BatchReader reader(batch.payload.view());
   state::BatchCommand command;
   for (size_t ordinal = 0; reader.next(command); ++ordinal) {
-    Pending& pending = batch.commands[ordinal];
+    PendingCommand& pending = batch.commands[ordinal];
     const Key key = key_of(ordinal, pending);
     writers[key].add(command);
     Batch& part = parts[key];
@@ -122,20 +122,20 @@ void Proposals::cut_next(size_t count) {
   ASSERT(!full_.empty());
   ASSERT(count > 0);
   if (count < full_.front().commands.size()) {
-    Batch rest =
-        split(full_.front(), [count](size_t ordinal, const Pending&) { return ordinal >= count; });
+    Batch rest = split(full_.front(),
+                       [count](size_t ordinal, const PendingCommand&) { return ordinal >= count; });
     full_.insert(full_.begin() + 1, std::move(rest));
   }
 }
 
 void Proposals::charge_next(std::span<const Duration> times) {
   ASSERT(!full_.empty());
-  const std::vector<Pending>& commands = full_.front().commands;
+  const std::vector<PendingCommand>& commands = full_.front().commands;
   ASSERT(times.size() <= commands.size());
   for (size_t ordinal = 0; ordinal < times.size(); ++ordinal) {
-    if (const std::optional<Sender>& sender = commands[ordinal].sender) {
+    if (const std::optional<FairnessKey>& sender = commands[ordinal].sender) {
       fair_queue_.charge(*sender, times[ordinal]);
-      const bool is_identified = sender->script != Sender().script;
+      const bool is_identified = sender->script != FairnessKey().script;
       if (is_identified && times[ordinal] >= Duration::millis(limits::kSpeculationMillisMax)) {
         endless_script_ = sender->script;
       }
@@ -145,7 +145,7 @@ void Proposals::charge_next(std::span<const Duration> times) {
 
 // A batch that remains mixed has the lowest rank of its commands, so the commands that are not
 // speculative keep their order.
-bool Proposals::reorder(First first) {
+bool Proposals::reorder(SpeculativeQueue first) {
   if (!open_is_speculative_ && std::ranges::none_of(full_, &Batch::is_speculative)) {
     endless_script_.reset();
     return true;
@@ -161,7 +161,7 @@ bool Proposals::reorder(First first) {
       sorted.emplace(lowest, std::move(batch));
       continue;
     }
-    const auto by_rank = [this](size_t, const Pending& pending) { return rank_of(pending); };
+    const auto by_rank = [this](size_t, const PendingCommand& pending) { return rank_of(pending); };
     sorted.merge(partition<Rank>(std::move(batch), by_rank));
   }
   for (auto& [rank, batch] : sorted) {
@@ -171,7 +171,7 @@ bool Proposals::reorder(First first) {
   if (split_bytes > kSplitBytesMax) {
     return false;
   }
-  if (first == First::kScripts) {
+  if (first == SpeculativeQueue::kScripts) {
     move_writes_to_back();
   }
   if (endless_script_.has_value()) {
@@ -190,10 +190,10 @@ void Proposals::move_writes_to_back() {
 
 // A slow script has a rank of its own, so after sorting it shares no batch with other commands.
 void Proposals::refuse_calls_of(uint32_t script) {
-  const auto calls_it = [script](const Pending& pending) {
+  const auto calls_it = [script](const PendingCommand& pending) {
     return pending.is_speculative() && pending.sender->script == script;
   };
-  std::vector<Pending> refused;
+  std::vector<PendingCommand> refused;
   for (Batch& batch : full_) {
     if (std::ranges::all_of(batch.commands, calls_it)) {
       std::ranges::move(std::exchange(batch.commands, {}), std::back_inserter(refused));
@@ -203,7 +203,7 @@ void Proposals::refuse_calls_of(uint32_t script) {
   fail(refused, kEndless);
 }
 
-Proposals::Rank Proposals::rank_of(const Pending& pending) const {
+Proposals::Rank Proposals::rank_of(const PendingCommand& pending) const {
   if (!pending.is_speculative()) {
     return std::nullopt;
   }
@@ -213,7 +213,7 @@ Proposals::Rank Proposals::rank_of(const Pending& pending) const {
 std::pair<Proposals::Rank, Proposals::Rank> Proposals::ranks_of(const Batch& batch) const {
   Rank lowest = rank_of(batch.commands.front());
   Rank highest = lowest;
-  for (const Pending& pending : batch.commands) {
+  for (const PendingCommand& pending : batch.commands) {
     const Rank rank = rank_of(pending);
     lowest = std::min(lowest, rank);
     highest = std::max(highest, rank);
@@ -238,23 +238,23 @@ Buffer Proposals::take_batch() {
 
 void Proposals::proposed(Index index, Term term) {
   ASSERT(!taken_.empty());
-  Flight flight{index, term, std::exchange(taken_payload_, {}), std::move(taken_)};
+  InflightBatch flight{index, term, std::exchange(taken_payload_, {}), std::move(taken_)};
   taken_.clear();
   // A proposal is normally retried if another leader overwrites its entry. Disable that for pending
   // proposals of earlier terms: a retry would be logged after this entry, out of order.
   if (!flights_.empty() && flights_.front().term < term) {
     overtake();
   }
-  for (const Pending& pending : flight.commands) {
+  for (const PendingCommand& pending : flight.commands) {
     flight.earliest = std::min(flight.earliest, pending.deadline);
   }
   // If earlier proposals of this node are at or after `index`, another leader has truncated them,
   // and this node has since been elected again. They may survive in a third node's log and still be
   // committed (Figure 8 of the Raft paper), so their outcome is unknown.
-  std::vector<Pending> cut_off;
+  std::vector<PendingCommand> cut_off;
   while (!flights_.empty() && flights_.back().index >= index) {
     ASSERT(flights_.back().term < term, "a leader must not reuse a log index within its term");
-    std::vector<Pending>& commands = flights_.back().commands;
+    std::vector<PendingCommand>& commands = flights_.back().commands;
     std::move(commands.begin(), commands.end(), std::back_inserter(cut_off));
     flights_.pop_back();
   }
@@ -264,13 +264,13 @@ void Proposals::proposed(Index index, Term term) {
 
 void Proposals::refused(const Status& status) {
   ASSERT(!taken_.empty() && !status.ok());
-  std::vector<Pending> commands = std::move(taken_);
+  std::vector<PendingCommand> commands = std::move(taken_);
   taken_.clear();
   taken_payload_ = Buffer();
   fail(commands, status);
 }
 
-void Proposals::give_back(TakeBack take_back) {
+void Proposals::give_back(Reroute take_back) {
   std::vector<Batch> batches = std::exchange(full_, {});
   if (!open_.empty()) {
     batches.push_back(close_batch());
@@ -280,17 +280,17 @@ void Proposals::give_back(TakeBack take_back) {
   }
 }
 
-void Proposals::give_back_next(TakeBack take_back) {
+void Proposals::give_back_next(Reroute take_back) {
   ASSERT(!full_.empty());
   Batch batch = std::move(full_.front());
   full_.erase(full_.begin());
   give_back(std::move(batch), take_back);
 }
 
-void Proposals::give_back(Batch batch, TakeBack& take_back) {
+void Proposals::give_back(Batch batch, Reroute& take_back) {
   state::BatchReader reader(batch.payload.view());
   state::BatchCommand command;
-  for (Pending& pending : batch.commands) {
+  for (PendingCommand& pending : batch.commands) {
     const bool is_there = reader.next(command);
     ASSERT(is_there && pending.done,
            "each pending command must be in the batch and have a callback");
@@ -298,7 +298,8 @@ void Proposals::give_back(Batch batch, TakeBack& take_back) {
   }
 }
 
-void Proposals::give_back(state::BatchCommand command, Pending& pending, TakeBack& take_back) {
+void Proposals::give_back(state::BatchCommand command, PendingCommand& pending,
+                          Reroute& take_back) {
   ASSERT(pending_ > 0);
   --pending_;
   if (pending.is_own) {
@@ -307,8 +308,8 @@ void Proposals::give_back(state::BatchCommand command, Pending& pending, TakeBac
   take_back(command, std::move(pending.done), pending.deadline);
 }
 
-void Proposals::give_back_displaced(TakeBack take_back) {
-  std::vector<Flight> flights = std::move(displaced_);
+void Proposals::give_back_displaced(Reroute take_back) {
+  std::vector<InflightBatch> flights = std::move(displaced_);
   displaced_.clear();
   for (; !flights.empty(); flights.pop_back()) {
     give_back(flights.back(), take_back);
@@ -316,7 +317,7 @@ void Proposals::give_back_displaced(TakeBack take_back) {
   }
 }
 
-void Proposals::give_back(Flight& flight, TakeBack& take_back) {
+void Proposals::give_back(InflightBatch& flight, Reroute& take_back) {
   std::vector<state::BatchCommand> commands;
   state::BatchReader reader(flight.payload.view());
   for (state::BatchCommand command; reader.next(command);) {
@@ -325,7 +326,7 @@ void Proposals::give_back(Flight& flight, TakeBack& take_back) {
   ASSERT(commands.size() == flight.commands.size(),
          "the batch must contain exactly the pending commands");
   for (size_t i = commands.size(); i-- > 0;) {
-    Pending& pending = flight.commands[i];
+    PendingCommand& pending = flight.commands[i];
     if (pending.done && (pending.is_own || !flight.overtaken)) {
       give_back(commands[i], pending, take_back);
     }
@@ -333,13 +334,13 @@ void Proposals::give_back(Flight& flight, TakeBack& take_back) {
 }
 
 bool Proposals::outcome_open() const {
-  return std::any_of(flights_.begin(), flights_.end(), [](const Flight& flight) {
+  return std::any_of(flights_.begin(), flights_.end(), [](const InflightBatch& flight) {
     return !flight.overtaken && flight.earliest != Instant::never();
   });
 }
 
 void Proposals::overtake() {
-  for (Flight& flight : flights_) {
+  for (InflightBatch& flight : flights_) {
     flight.overtaken = true;
   }
 }
@@ -348,7 +349,7 @@ bool Proposals::begin_apply(Index index, Term term) {
   ASSERT(displaced_.empty(),
          "overwritten proposals must be handled before the next entry is applied");
   while (!flights_.empty() && flights_.front().index <= index) {
-    Flight flight = std::move(flights_.front());
+    InflightBatch flight = std::move(flights_.front());
     flights_.erase(flights_.begin());
     if (flight.index == index && flight.term == term) {
       ASSERT(applying_.empty());
@@ -367,7 +368,7 @@ bool Proposals::begin_apply(Index index, Term term) {
 }
 
 void Proposals::answer(size_t ordinal, const Status& status, std::string_view answer,
-                       const state::Origin& origin) {
+                       const state::AnswerOrigin& origin) {
   ASSERT(ordinal < applying_.size());
   state::Done done = std::move(applying_[ordinal].done);
   if (done) {
@@ -379,25 +380,25 @@ void Proposals::answer(size_t ordinal, const Status& status, std::string_view an
 
 void Proposals::finish() {
   // Commands are left without a response only if the payload could not be decoded.
-  for (Pending& pending : applying_) {
+  for (PendingCommand& pending : applying_) {
     if (pending.done) {
       ASSERT(pending_ > 0);
       --pending_;
       std::move(pending.done)(Status(Code::kInternal, "the batch could not be read"), {},
-                              state::Origin{group_, {}, {}, node_});
+                              state::AnswerOrigin{group_, {}, {}, node_});
     }
   }
   applying_.clear();
   if (spare_.size() < kSpareVectors && applying_.capacity() <= kSpareCapacityMax) {
     spare_.push_back(std::move(applying_));
   }
-  applying_ = std::vector<Pending>();
+  applying_ = std::vector<PendingCommand>();
 }
 
 void Proposals::jumped_over(Index index) {
   fail(applying_, kJumped);
   while (!flights_.empty() && flights_.front().index <= index) {
-    Flight flight = std::move(flights_.front());
+    InflightBatch flight = std::move(flights_.front());
     flights_.erase(flights_.begin());
     fail(flight.commands, kJumped);
   }
@@ -416,15 +417,15 @@ Duration Proposals::sweep(Instant now, bool is_speculating) {
 // Fails the timed-out commands that were never proposed, and keeps the other commands of their
 // batches. A batch may wait for seconds behind a script, so its commands can time out one by one.
 Duration Proposals::sweep_batches(Instant now, bool is_speculating) {
-  const auto is_late = [now](const Pending& pending) { return pending.deadline <= now; };
+  const auto is_late = [now](const PendingCommand& pending) { return pending.deadline <= now; };
   const bool splits_open_batch = std::any_of(open_.begin(), open_.end(), is_late);
   if (splits_open_batch) {
     full_.push_back(close_batch());
   }
-  std::vector<Pending> late;
+  std::vector<PendingCommand> late;
   for (size_t i = is_speculating ? 1 : 0; i < full_.size(); ++i) {
     if (std::any_of(full_[i].commands.begin(), full_[i].commands.end(), is_late)) {
-      Batch gone = split(full_[i], [&](size_t, const Pending& one) { return is_late(one); });
+      Batch gone = split(full_[i], [&](size_t, const PendingCommand& one) { return is_late(one); });
       std::move(gone.commands.begin(), gone.commands.end(), std::back_inserter(late));
       if (i == 0) {
         ++batches_taken_;
@@ -438,18 +439,18 @@ Duration Proposals::sweep_batches(Instant now, bool is_speculating) {
   }
   std::erase_if(full_, [](const Batch& batch) { return batch.commands.empty(); });
   Duration longest;
-  for (const Pending& pending : late) {
+  for (const PendingCommand& pending : late) {
     longest = std::max(longest, pending.wait);
   }
   fail(late, kLateUnstarted);
   return longest;
 }
 
-Duration Proposals::sweep(Flight& flight, Instant now, const Status& status) {
+Duration Proposals::sweep(InflightBatch& flight, Instant now, const Status& status) {
   Duration longest;
   std::vector<state::Done> late;
   flight.earliest = Instant::never();
-  for (Pending& pending : flight.commands) {
+  for (PendingCommand& pending : flight.commands) {
     if (!pending.done) {
       continue;
     }
@@ -464,20 +465,20 @@ Duration Proposals::sweep(Flight& flight, Instant now, const Status& status) {
   ASSERT(pending_ >= late.size());
   pending_ -= late.size();
   for (state::Done& done : late) {
-    done(status, {}, state::Origin{group_, {}, {}, node_});
+    done(status, {}, state::AnswerOrigin{group_, {}, {}, node_});
   }
   return longest;
 }
 
-void Proposals::fail(std::vector<Pending>& commands, const Status& status) {
+void Proposals::fail(std::vector<PendingCommand>& commands, const Status& status) {
   // Move the commands out first, because the callbacks may add new ones.
-  std::vector<Pending> failed = std::move(commands);
+  std::vector<PendingCommand> failed = std::move(commands);
   commands.clear();
-  for (Pending& pending : failed) {
+  for (PendingCommand& pending : failed) {
     if (pending.done) {
       ASSERT(pending_ > 0);
       --pending_;
-      pending.done(status, {}, state::Origin{group_, {}, {}, node_});
+      pending.done(status, {}, state::AnswerOrigin{group_, {}, {}, node_});
     }
   }
 }
@@ -485,7 +486,7 @@ void Proposals::fail(std::vector<Pending>& commands, const Status& status) {
 void Proposals::abandon() {
   fail(applying_, kGone);
   while (!flights_.empty()) {
-    Flight flight = std::move(flights_.front());
+    InflightBatch flight = std::move(flights_.front());
     flights_.erase(flights_.begin());
     fail(flight.commands, kGone);
   }

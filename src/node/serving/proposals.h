@@ -48,7 +48,7 @@ class Proposals {
   // ---- the open batch ---------------------------------------------------------------------------
   // `sender` must be set if, and only if, the command is speculative.
   void add(const state::Command& command, state::Done&& done, Instant deadline,
-           std::optional<Sender> sender = {});
+           std::optional<FairnessKey> sender = {});
   [[nodiscard]] bool has_batch() const { return !full_.empty() || !open_.empty(); }
   // Returns the size of the commands that are not yet proposed, so that the caller can decide
   // whether to wait for a larger batch. If a batch already accepts no more commands, returns
@@ -74,7 +74,7 @@ class Proposals {
   // Splits the oldest batch after its first `count` commands. REQUIRES: next_batch() was called.
   void cut_next(size_t count);
   // Returns the sender of a command of the oldest batch, if that command is speculative.
-  [[nodiscard]] std::optional<Sender> sender_in_next(size_t ordinal) const {
+  [[nodiscard]] std::optional<FairnessKey> sender_in_next(size_t ordinal) const {
     return full_.front().commands[ordinal].sender;
   }
   // Records how long the first commands of the oldest batch have run speculatively, for reorder().
@@ -86,8 +86,8 @@ class Proposals {
   //
   // If the last charged script has reached the time limit, its waiting calls are then refused as
   // overloaded. Most of them would time out otherwise, which makes their nodes unready.
-  enum class First : uint8_t { kWrites, kScripts };
-  [[nodiscard]] bool reorder(First first);
+  enum class SpeculativeQueue : uint8_t { kWrites, kScripts };
+  [[nodiscard]] bool reorder(SpeculativeQueue first);
   // Removes the oldest batch and returns its payload. The caller must then call proposed() or
   // refused(). Before logging the payload, the caller may replace its scripts by the changes that
   // they made when the leader executed them speculatively. If another leader later overwrites the
@@ -100,10 +100,10 @@ class Proposals {
   void refused(const Status& status);
   // Passes all unproposed commands to `take_back`. They were never logged, so they may safely be
   // sent to another leader. The string views in a command are valid only during the call.
-  using TakeBack = UniqueFunction<void(const state::BatchCommand&, state::Done, Instant deadline)>;
-  void give_back(TakeBack take_back);
+  using Reroute = UniqueFunction<void(const state::BatchCommand&, state::Done, Instant deadline)>;
+  void give_back(Reroute take_back);
   // Like give_back(), but only for the oldest batch. REQUIRES: next_batch() was called.
-  void give_back_next(TakeBack take_back);
+  void give_back_next(Reroute take_back);
 
   // ---- outcomes ---------------------------------------------------------------------------------
   // Must be called before the entry (index, term) is applied. Returns true if the entry was
@@ -115,7 +115,7 @@ class Proposals {
   [[nodiscard]] bool has_displaced() const { return !displaced_.empty(); }
   // Passes the commands of overwritten entries to `take_back` for a retry. They come in reverse
   // order, so that the receiver can push each to the front of its queue.
-  void give_back_displaced(TakeBack take_back);
+  void give_back_displaced(Reroute take_back);
   // Returns true if a proposed command may still need a retry, because it is not yet known whether
   // its log entry will be committed or overwritten by a new leader.
   [[nodiscard]] bool outcome_open() const;
@@ -124,7 +124,8 @@ class Proposals {
   // because a retry would run them out of order. Commands with kOwnSession need not keep their
   // order, so they are still retried.
   void overtake();
-  void answer(size_t ordinal, const Status& status, std::string_view answer, const state::Origin&);
+  void answer(size_t ordinal, const Status& status, std::string_view answer,
+              const state::AnswerOrigin&);
   void finish();
   // Returns true between begin_apply() and finish(), which may be several iterations of the event
   // loop apart.
@@ -134,15 +135,16 @@ class Proposals {
   void jumped_over(Index index);
   // Fails the commands whose deadline has passed. Must be called regularly. If `is_speculating`,
   // the oldest batch is left alone, because the leader is executing it before logging it (see
-  // next_is_speculative()). Returns the largest Pending::wait of the failed commands, or zero.
+  // next_is_speculative()). Returns the largest PendingCommand::wait of the failed commands, or
+  // zero.
   Duration sweep(Instant now, bool is_speculating = false);
   // Fails all commands, because the replica is being destroyed.
   void abandon();
 
  private:
-  struct Pending {
-    Pending(state::Done&& done_in, Instant deadline_in, Duration wait_in,
-            std::optional<Sender> sender_in, bool is_own_in)
+  struct PendingCommand {
+    PendingCommand(state::Done&& done_in, Instant deadline_in, Duration wait_in,
+                   std::optional<FairnessKey> sender_in, bool is_own_in)
         : done(std::move(done_in)),
           deadline(deadline_in),
           wait(wait_in),
@@ -155,65 +157,66 @@ class Proposals {
     // The time from add() to the deadline. It is zero for a speculative command, because only its
     // frontend knows whether its timeout counts (see RequestTimeout).
     Duration wait;
-    std::optional<Sender> sender;
+    std::optional<FairnessKey> sender;
     bool is_own;  // submitted with kOwnSession, so it may be retried out of order
   };
   // A batch that was proposed as the entry (index, term) and has no outcome yet.
-  struct Flight {
+  struct InflightBatch {
     Index index;
     Term term;
     Buffer payload;
-    std::vector<Pending> commands;
+    std::vector<PendingCommand> commands;
     Instant earliest = Instant::never();  // earliest pending deadline; never() if none
     bool overtaken = false;
   };
 
   struct Batch {
     Buffer payload;
-    std::vector<Pending> commands;
+    std::vector<PendingCommand> commands;
     bool is_speculative = false;
   };
 
   // Commands that are not speculative have no rank, which sorts before any rank.
-  using Rank = std::optional<FairQueue::Rank>;
+  using Rank = std::optional<FairQueue::FairShareRank>;
 
-  [[nodiscard]] Rank rank_of(const Pending& pending) const;
+  [[nodiscard]] Rank rank_of(const PendingCommand& pending) const;
   void move_writes_to_back();
   void refuse_calls_of(uint32_t script);
   // Returns the lowest and the highest rank of the batch's commands.
   [[nodiscard]] std::pair<Rank, Rank> ranks_of(const Batch& batch) const;
   // Adds the command to the open batch, or to a new one if it does not fit. The caller must then
-  // append its Pending to open_.
+  // append its PendingCommand to open_.
   void append(const state::BatchCommand& command, bool is_speculative);
   [[nodiscard]] Batch close_batch();
   // Makes the newest closed batch the open one again. REQUIRES: the open batch is empty.
   void reopen_batch();
-  void fail(std::vector<Pending>& commands, const Status& status);
+  void fail(std::vector<PendingCommand>& commands, const Status& status);
   // Copies the commands into one batch for each distinct value of `key_of(ordinal, pending)`.
   template <class Key, class KeyOf>
   [[nodiscard]] static std::map<Key, Batch> partition(Batch batch, const KeyOf& key_of);
   // Removes the commands for which `leaves(ordinal, pending)` is true, and returns them.
   template <class Leaves>
   [[nodiscard]] static Batch split(Batch& batch, const Leaves& leaves);
-  void give_back(Batch batch, TakeBack& take_back);
-  void give_back(Flight& flight, TakeBack& take_back);
-  void give_back(state::BatchCommand command, Pending& pending, TakeBack& take_back);
+  void give_back(Batch batch, Reroute& take_back);
+  void give_back(InflightBatch& flight, Reroute& take_back);
+  void give_back(state::BatchCommand command, PendingCommand& pending, Reroute& take_back);
   [[nodiscard]] Duration sweep_batches(Instant now, bool is_speculating);
-  [[nodiscard]] Duration sweep(Flight& flight, Instant now, const Status& status);
+  [[nodiscard]] Duration sweep(InflightBatch& flight, Instant now, const Status& status);
 
   const GroupId group_;
   const NodeId node_;
   state::BatchWriter batch_;
-  std::vector<Pending> open_;
+  std::vector<PendingCommand> open_;
   bool open_is_speculative_ = false;
-  std::vector<Batch> full_;     // closed batches, oldest first
-  std::vector<Pending> taken_;  // the commands between take_batch() and proposed()
-  Buffer taken_payload_;        // the payload of the commands in taken_
+  std::vector<Batch> full_;            // closed batches, oldest first
+  std::vector<PendingCommand> taken_;  // the commands between take_batch() and proposed()
+  Buffer taken_payload_;               // the payload of the commands in taken_
   uint64_t batches_taken_ = 0;
-  std::vector<Flight> flights_;    // sorted by index
-  std::vector<Flight> displaced_;  // overwritten entries that wait for a retry, sorted by index
-  std::vector<Pending> applying_;
-  std::vector<std::vector<Pending>> spare_;  // empty vectors, kept for their capacity
+  std::vector<InflightBatch> flights_;  // sorted by index
+  std::vector<InflightBatch>
+      displaced_;  // overwritten entries that wait for a retry, sorted by index
+  std::vector<PendingCommand> applying_;
+  std::vector<std::vector<PendingCommand>> spare_;  // empty vectors, kept for their capacity
   size_t pending_ = 0;
   FairQueue fair_queue_;
   std::optional<uint32_t> endless_script_;  // see reorder()

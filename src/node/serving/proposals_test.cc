@@ -11,12 +11,13 @@ constexpr Instant at(int64_t millis) { return Instant() + Duration::millis(milli
 
 class ProposalsTest : public ::testing::Test {
  protected:
-  void add(const std::string& name, int64_t deadline = 1000, std::optional<Sender> sender = {}) {
+  void add(const std::string& name, int64_t deadline = 1000,
+           std::optional<FairnessKey> sender = {}) {
     state::Command command;
     command.body = name;
     proposals.add(
         command,
-        [this, name](const Status& status, std::string_view answer, const state::Origin&) {
+        [this, name](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
           heard += name + "=" +
                    (status.ok() ? std::string(answer) : std::string(row_of(status.code()).name)) +
                    " ";
@@ -70,55 +71,55 @@ class ProposalsTest : public ::testing::Test {
 };
 
 TEST_F(ProposalsTest, after_a_slow_script_writes_go_first_and_that_script_goes_last) {
-  const Sender slow{.user = 1, .script = 1};
+  const FairnessKey slow{.user = 1, .script = 1};
   add("s", 1000, slow);
   add("1");
-  add("u", 1000, Sender{.user = 1, .script = 2});
+  add("u", 1000, FairnessKey{.user = 1, .script = 2});
   (void)proposals.next_batch();
   add("t", 1000, slow);
-  add("o", 1000, Sender{.user = 2, .script = 3});
+  add("o", 1000, FairnessKey{.user = 2, .script = 3});
   add("2");
-  add("p", 1000, Sender{.user = 3, .script = 4});
+  add("p", 1000, FairnessKey{.user = 3, .script = 4});
   proposals.charge_next({{Duration::seconds(4)}});
-  EXPECT_TRUE(proposals.reorder(Proposals::First::kWrites));
+  EXPECT_TRUE(proposals.reorder(Proposals::SpeculativeQueue::kWrites));
   EXPECT_EQ(propose_all(), "1 2 op u s t ");
 }
 
 TEST_F(ProposalsTest, after_a_long_write_scripts_go_first_and_the_writes_share_an_entry) {
   add("1");
-  add("s", 1000, Sender{.user = 1, .script = 1});
+  add("s", 1000, FairnessKey{.user = 1, .script = 1});
   add("2");
-  EXPECT_TRUE(proposals.reorder(Proposals::First::kScripts));
+  EXPECT_TRUE(proposals.reorder(Proposals::SpeculativeQueue::kScripts));
   add("3");
   EXPECT_EQ(propose_all(), "s 123 ");
 }
 
 TEST_F(ProposalsTest, the_waiting_calls_of_an_endless_script_are_refused) {
-  const Sender endless{.user = 1, .script = 1};
+  const FairnessKey endless{.user = 1, .script = 1};
   add("s", 1000, endless);
   (void)proposals.next_batch();
   add("t", 1000, endless);
-  add("u", 1000, Sender{.user = 1, .script = 2});
+  add("u", 1000, FairnessKey{.user = 1, .script = 2});
   proposals.charge_next({{Duration::millis(limits::kSpeculationMillisMax)}});
   propose(4, 1);
-  EXPECT_TRUE(proposals.reorder(Proposals::First::kWrites));
+  EXPECT_TRUE(proposals.reorder(Proposals::SpeculativeQueue::kWrites));
   EXPECT_EQ(heard, "t=resource_exhausted ");
   add("v", 1000, endless);
-  EXPECT_TRUE(proposals.reorder(Proposals::First::kWrites));
+  EXPECT_TRUE(proposals.reorder(Proposals::SpeculativeQueue::kWrites));
   EXPECT_EQ(propose_all(), "u v ");
 }
 
 TEST_F(ProposalsTest, a_backlog_of_large_scripts_does_not_hide_another_users_script) {
   const std::string large(limits::kRequestBytesMax / 3, 'x');
   for (int count = 0; count < 10; ++count) {
-    add("s" + large, 1000, Sender{.user = 1, .script = 1});
+    add("s" + large, 1000, FairnessKey{.user = 1, .script = 1});
     add(std::to_string(count));
   }
-  add("o", 1000, Sender{.user = 2, .script = 3});
+  add("o", 1000, FairnessKey{.user = 2, .script = 3});
   proposals.charge_next({{Duration::seconds(4)}});
-  EXPECT_FALSE(proposals.reorder(Proposals::First::kWrites));
-  EXPECT_FALSE(proposals.reorder(Proposals::First::kWrites));
-  EXPECT_TRUE(proposals.reorder(Proposals::First::kWrites));
+  EXPECT_FALSE(proposals.reorder(Proposals::SpeculativeQueue::kWrites));
+  EXPECT_FALSE(proposals.reorder(Proposals::SpeculativeQueue::kWrites));
+  EXPECT_TRUE(proposals.reorder(Proposals::SpeculativeQueue::kWrites));
   EXPECT_EQ(propose_all(), "01 23 45 67 89 o ss ss ss ss ss ");
 }
 
@@ -322,7 +323,8 @@ TEST_F(ProposalsTest, a_callback_may_propose_again) {
   state::Command command;
   command.body = "x";
   proposals.add(
-      command, [this](const Status&, std::string_view, const state::Origin&) { add("again"); },
+      command,
+      [this](const Status&, std::string_view, const state::AnswerOrigin&) { add("again"); },
       at(1000));
   propose(5, 2);
   EXPECT_TRUE(apply(5, 2, 1));

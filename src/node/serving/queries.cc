@@ -43,7 +43,7 @@ std::optional<Duration> Queries::staleness_for(state::ReadMode mode, Instant now
       (mode.consistency == Consistency::kFollower && !MUTANT(follower_reads_without_asking))) {
     return std::nullopt;
   }
-  const std::optional<Freshness> fresh = reads_.freshness(state_.applied());
+  const std::optional<StalenessBound> fresh = reads_.freshness(state_.applied());
   const Duration staleness = fresh.has_value() ? now - fresh->asked : Duration::nanos(INT64_MAX);
   if (mode.consistency == Consistency::kBounded && staleness > mode.bound &&
       !MUTANT(bounds_are_ignored)) {
@@ -195,7 +195,7 @@ void Queries::sort_backlog(std::vector<WaitingRead>& reads) {
     }
     flows[*read.flow].push_back(std::move(read));
   }
-  std::multimap<std::pair<FairQueue::Rank, size_t>, std::vector<WaitingRead>*> ranked;
+  std::multimap<std::pair<FairQueue::FairShareRank, size_t>, std::vector<WaitingRead>*> ranked;
   for (auto& [flow, waiting] : flows) {
     ranked.emplace(std::pair(backlog_->fair_queue.rank_of({.user = flow}), waiting.size()),
                    &waiting);

@@ -34,14 +34,14 @@ namespace quorate::node {
 class Queries {
  public:
   // The other components of the same Group.
-  struct Parts {
+  struct Dependencies {
     GroupTurn& turn;
     GroupLog& log;
     const GroupState& state;
     CacheGate& gate;
   };
 
-  Queries(Context& context, RequestRouter& router, const Parts& parts)
+  Queries(Context& context, RequestRouter& router, const Dependencies& parts)
       : context_(context),
         router_(router),
         turn_(parts.turn),
@@ -73,7 +73,7 @@ class Queries {
   [[nodiscard]] size_t pending() const { return reads_.pending(); }
   [[nodiscard]] bool has_granted() const { return reads_.has_granted(); }
   // The time that each flow has taken while there was a backlog.
-  [[nodiscard]] const UserTimes& backlog_times() const { return backlog_times_; }
+  [[nodiscard]] const TimePerUser& backlog_times() const { return backlog_times_; }
 
  private:
   // Exists while each call of serve_granted() runs out of time, or holds reads.
@@ -95,9 +95,9 @@ class Queries {
   GroupLog& log_;
   const GroupState& state_;
   CacheGate& gate_;
-  Reads reads_;
+  ReadIndexQueue reads_;
   std::unique_ptr<Backlog> backlog_;
-  UserTimes backlog_times_;
+  TimePerUser backlog_times_;
   ResponseWindows windows_{ResponseWindows::kGroupBytes};
   bool has_held_ = false;  // new forwarded reads must queue up, or they would starve the held ones
 };

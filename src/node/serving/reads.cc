@@ -24,23 +24,23 @@ void move_all(std::vector<WaitingRead>& from, std::vector<WaitingRead>& to) {
 
 }  // namespace
 
-size_t Reads::pending() const {
+size_t ReadIndexQueue::pending() const {
   size_t total = waiting_.size();
-  for (const Round& round : rounds_) {
+  for (const ReadIndexRound& round : rounds_) {
     total += round.reads.size();
   }
-  for (const Granted& granted : granted_) {
+  for (const ConfirmedReads& granted : granted_) {
     total += granted.reads.size();
   }
   return total;
 }
 
-bool Reads::renew_freshness(Duration bound, Instant now) {
+bool ReadIndexQueue::renew_freshness(Duration bound, Instant now) {
   renews_ = renews_ || now - begun_ >= std::max(bound / 4, kOverlapAfter);
   return renews_;
 }
 
-uint64_t Reads::begin_round(Instant now) {
+uint64_t ReadIndexQueue::begin_round(Instant now) {
   ASSERT(wants_round(now));
   rounds_.push_back({++last_round_, now, std::exchange(waiting_, {})});
   begun_ = now;
@@ -48,8 +48,8 @@ uint64_t Reads::begin_round(Instant now) {
   return last_round_;
 }
 
-void Reads::round_failed(uint64_t context) {
-  const auto round = std::ranges::find(rounds_, context, &Round::context);
+void ReadIndexQueue::round_failed(uint64_t context) {
+  const auto round = std::ranges::find(rounds_, context, &ReadIndexRound::context);
   if (round == rounds_.end()) {
     return;
   }
@@ -62,8 +62,8 @@ void Reads::round_failed(uint64_t context) {
   later = std::move(reads);
 }
 
-void Reads::round_granted(uint64_t context, Index index) {
-  auto round = std::ranges::find(rounds_, context, &Round::context);
+void ReadIndexQueue::round_granted(uint64_t context, Index index) {
+  auto round = std::ranges::find(rounds_, context, &ReadIndexRound::context);
   if (round == rounds_.end() && MUTANT(stale_round_serves_reads)) {
     round = rounds_.begin();
   }
@@ -86,13 +86,13 @@ void Reads::round_granted(uint64_t context, Index index) {
   rounds_.erase(rounds_.begin(), round + 1);
 }
 
-void Reads::expire_round(Instant now, Duration timeout) {
+void ReadIndexQueue::expire_round(Instant now, Duration timeout) {
   while (!rounds_.empty() && now - rounds_.front().begun >= timeout) {
     round_failed(rounds_.front().context);
   }
 }
 
-std::vector<WaitingRead> Reads::take_served(Index applied) {
+std::vector<WaitingRead> ReadIndexQueue::take_served(Index applied) {
   std::vector<WaitingRead> served;
   while (!granted_.empty() && granted_.front().index <= applied) {
     move_all(granted_.front().reads, served);
@@ -101,54 +101,54 @@ std::vector<WaitingRead> Reads::take_served(Index applied) {
   return served;
 }
 
-void Reads::serve_later(WaitingRead read, Index applied) {
+void ReadIndexQueue::serve_later(WaitingRead read, Index applied) {
   if (granted_.empty() || granted_.front().index > applied) {
-    granted_.insert(granted_.begin(), Granted{applied, {}});
+    granted_.insert(granted_.begin(), ConfirmedReads{applied, {}});
   }
   granted_.front().reads.push_back(std::move(read));
 }
 
-void Reads::put_back(std::vector<WaitingRead> reads, Index applied) {
-  granted_.insert(granted_.begin(), Granted{applied, std::move(reads)});
+void ReadIndexQueue::put_back(std::vector<WaitingRead> reads, Index applied) {
+  granted_.insert(granted_.begin(), ConfirmedReads{applied, std::move(reads)});
 }
 
-std::vector<WaitingRead> Reads::take_pointless(Instant then) {
+std::vector<WaitingRead> ReadIndexQueue::take_pointless(Instant then) {
   std::vector<WaitingRead> old;
   const auto is_young = [then](const WaitingRead& read) { return read.begun >= then; };
-  for (Round& round : rounds_) {
+  for (ReadIndexRound& round : rounds_) {
     move_others(round.reads, old, is_young);
   }
   move_others(waiting_, old, is_young);
   return old;
 }
 
-std::vector<WaitingRead> Reads::take_late(Instant now) {
+std::vector<WaitingRead> ReadIndexQueue::take_late(Instant now) {
   std::vector<WaitingRead> late;
   const auto has_time = [now](const WaitingRead& read) { return read.deadline > now; };
   move_others(waiting_, late, has_time);
-  for (Round& round : rounds_) {
+  for (ReadIndexRound& round : rounds_) {
     move_others(round.reads, late, has_time);
   }
-  for (Granted& granted : granted_) {
+  for (ConfirmedReads& granted : granted_) {
     move_others(granted.reads, late, has_time);
   }
   return late;
 }
 
-std::vector<WaitingRead> Reads::take_all() {
+std::vector<WaitingRead> ReadIndexQueue::take_all() {
   std::vector<WaitingRead> all;
-  for (Granted& granted : granted_) {
+  for (ConfirmedReads& granted : granted_) {
     move_all(granted.reads, all);
   }
   granted_.clear();
-  for (Round& round : std::exchange(rounds_, {})) {
+  for (ReadIndexRound& round : std::exchange(rounds_, {})) {
     move_all(round.reads, all);
   }
   move_all(waiting_, all);
   return all;
 }
 
-std::optional<Freshness> Reads::freshness(Index applied) const {
+std::optional<StalenessBound> ReadIndexQueue::freshness(Index applied) const {
   if (proven_.asked == Instant() || proven_.index > applied) {
     return std::nullopt;
   }

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Reads: the queries of one group that wait for a read index (Raft's ReadIndex protocol).
+// ReadIndexQueue: the queries of one group that wait for a read index (Raft's ReadIndex protocol).
 //
 // A linearizable read first needs a read index, which covers every write that completed before the
 // read began. It comes from the leader's lease, from a quorum's confirmation, or, on a follower,
@@ -26,19 +26,19 @@ struct WaitingRead {
   Instant begun;
   Instant deadline;
   NodeId keeper = {};    // the node that wants to cache the response; zero if there is none
-  NodeId asked_by = {};  // see Forwarded::asked_by
+  NodeId asked_by = {};  // see ForwardedRequest::asked_by
   uint32_t user = 0;     // see Query::user
   std::optional<uint32_t> flow = {};  // `user` or Options::flow_of_query; only set in a backlog
 };
 
 // A bound on a replica's staleness. `index` is a read index that was requested at the time `asked`.
 // Once the replica has applied that index, its state is at most (now - asked) out of date.
-struct Freshness {
+struct StalenessBound {
   Instant asked;
   Index index;
 };
 
-class Reads {
+class ReadIndexQueue {
  public:
   // While a read index request is in flight, the next request is delayed by up to this long, so
   // that it covers more reads. Within a data center, responses arrive sooner than this, so requests
@@ -82,26 +82,26 @@ class Reads {
   [[nodiscard]] std::vector<WaitingRead> take_late(Instant now);
   [[nodiscard]] std::vector<WaitingRead> take_all();
 
-  [[nodiscard]] std::optional<Freshness> freshness(Index applied) const;
+  [[nodiscard]] std::optional<StalenessBound> freshness(Index applied) const;
 
  private:
-  struct Granted {
+  struct ConfirmedReads {
     Index index;
     std::vector<WaitingRead> reads;
   };
-  struct Round {
+  struct ReadIndexRound {
     uint64_t context;
     Instant begun;
     std::vector<WaitingRead> reads;
   };
 
   std::vector<WaitingRead> waiting_;
-  std::vector<Round> rounds_;  // the read index requests in flight, oldest first
+  std::vector<ReadIndexRound> rounds_;  // the read index requests in flight, oldest first
   uint64_t last_round_ = 0;
   Instant begun_;  // when the latest read index request began
   bool renews_ = false;
-  std::vector<Granted> granted_;
-  Freshness proven_;  // the newest read index that was obtained, and when it was requested
+  std::vector<ConfirmedReads> granted_;
+  StalenessBound proven_;  // the newest read index that was obtained, and when it was requested
 };
 
 }  // namespace quorate::node

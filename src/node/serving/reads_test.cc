@@ -25,7 +25,7 @@ std::string names(const std::vector<WaitingRead>& reads) {
 }
 
 TEST(reads, a_read_waits_until_its_read_index_is_known_and_applied) {
-  Reads reads;
+  ReadIndexQueue reads;
   reads.add(read("a"));
   const uint64_t round = reads.begin_round(at_millis(1));
   EXPECT_EQ(names(reads.take_served(Index(100))), "");
@@ -36,7 +36,7 @@ TEST(reads, a_read_waits_until_its_read_index_is_known_and_applied) {
 }
 
 TEST(reads, deferred_reads_are_served_first_and_in_order) {
-  Reads reads;
+  ReadIndexQueue reads;
   reads.serve_later(read("a"), Index(5));
   reads.serve_later(read("b"), Index(5));
   reads.add(read("c"));
@@ -50,7 +50,7 @@ TEST(reads, deferred_reads_are_served_first_and_in_order) {
 }
 
 TEST(reads, a_read_that_arrives_during_a_read_index_round_waits_for_the_next_round) {
-  Reads reads;
+  ReadIndexQueue reads;
   reads.add(read("a"));
   const uint64_t first = reads.begin_round(at_millis(1));
   reads.add(read("b"));
@@ -63,7 +63,7 @@ TEST(reads, a_read_that_arrives_during_a_read_index_round_waits_for_the_next_rou
 }
 
 TEST(reads, the_response_to_an_abandoned_read_index_round_serves_no_read) {
-  Reads reads;
+  ReadIndexQueue reads;
   reads.add(read("a"));
   const uint64_t first = reads.begin_round(at_millis(0));
   reads.expire_round(at_millis(199), Duration::millis(200));
@@ -78,7 +78,7 @@ TEST(reads, the_response_to_an_abandoned_read_index_round_serves_no_read) {
 }
 
 TEST(reads, slow_read_index_rounds_overlap_and_a_later_round_also_serves_earlier_reads) {
-  Reads reads;
+  ReadIndexQueue reads;
   const auto ask = [&reads](const std::string& name, int64_t millis) {
     reads.add(read(name));
     return reads.begin_round(at_millis(millis));
@@ -95,7 +95,7 @@ TEST(reads, slow_read_index_rounds_overlap_and_a_later_round_also_serves_earlier
 }
 
 TEST(reads, a_failed_read_index_round_keeps_the_order_of_reads) {
-  Reads reads;
+  ReadIndexQueue reads;
   reads.add(read("a"));
   const uint64_t round = reads.begin_round(at_millis(1));
   reads.add(read("b"));
@@ -105,7 +105,7 @@ TEST(reads, a_failed_read_index_round_keeps_the_order_of_reads) {
 }
 
 TEST(reads, reads_past_their_deadline_are_returned_from_every_stage) {
-  Reads reads;
+  ReadIndexQueue reads;
   reads.add(read("granted", 10));
   reads.round_granted(reads.begin_round(at_millis(1)), Index(9));
   reads.add(read("asked", 10));
@@ -117,7 +117,7 @@ TEST(reads, reads_past_their_deadline_are_returned_from_every_stage) {
 }
 
 TEST(reads, staleness_is_measured_from_when_the_read_index_was_requested) {
-  Reads reads;
+  ReadIndexQueue reads;
   EXPECT_FALSE(reads.freshness(Index(100)).has_value());
   reads.add(read("a"));
   reads.round_granted(reads.begin_round(at_millis(40)), Index(7));
@@ -127,7 +127,7 @@ TEST(reads, staleness_is_measured_from_when_the_read_index_was_requested) {
 }
 
 TEST(reads, old_reads_that_have_no_read_index_yet_are_returned) {
-  Reads reads;
+  ReadIndexQueue reads;
   const auto add = [&reads](const std::string& name, int64_t begun) {
     WaitingRead waiting = read(name);
     waiting.begun = at_millis(begun);

@@ -18,7 +18,7 @@ class ResponseWindows {
  public:
   static constexpr uint64_t kGroupBytes = 1024 * 1024;
   static constexpr uint64_t kNodeBytes = 12 * kGroupBytes;
-  using Link = rpc::Outbox::Progress;
+  using Link = rpc::Outbox::SendProgress;
 
   explicit ResponseWindows(uint64_t window_bytes) : window_bytes_(window_bytes) {}
 

@@ -9,7 +9,7 @@ namespace {
 constexpr Instant at_micros(int64_t micros) { return Instant::from_nanos(micros * 1000); }
 
 // Runs a round with one member from `begin` to `end`, in microseconds.
-void run_round(Rounds& rounds, int64_t begin, int64_t end) {
+void run_round(ProposalRounds& rounds, int64_t begin, int64_t end) {
   rounds.begin_turn(at_micros(begin));
   const uint64_t round = rounds.join();
   rounds.begin_turn(at_micros(end));
@@ -17,7 +17,7 @@ void run_round(Rounds& rounds, int64_t begin, int64_t end) {
 }
 
 TEST(Rounds, groups_that_propose_in_one_loop_iteration_share_a_round) {
-  Rounds rounds;
+  ProposalRounds rounds;
   rounds.begin_turn(at_micros(100));
   EXPECT_FALSE(rounds.holds());
   const uint64_t first = rounds.join();
@@ -28,7 +28,7 @@ TEST(Rounds, groups_that_propose_in_one_loop_iteration_share_a_round) {
 }
 
 TEST(Rounds, the_next_round_waits_for_the_last_group_and_the_next_loop_iteration) {
-  Rounds rounds;
+  ProposalRounds rounds;
   rounds.begin_turn(at_micros(100));
   const uint64_t round = rounds.join();
   (void)rounds.join();
@@ -45,7 +45,7 @@ TEST(Rounds, the_next_round_waits_for_the_last_group_and_the_next_loop_iteration
 }
 
 TEST(Rounds, a_group_without_a_quorum_does_not_block_the_others_for_long) {
-  Rounds rounds;
+  ProposalRounds rounds;
   rounds.begin_turn(at_micros(0));
   const uint64_t stuck = rounds.join();
   rounds.begin_turn(at_micros(999));
@@ -63,7 +63,7 @@ TEST(Rounds, a_group_without_a_quorum_does_not_block_the_others_for_long) {
 }
 
 TEST(Rounds, groups_wait_for_a_round_only_while_rounds_are_short) {
-  Rounds rounds;
+  ProposalRounds rounds;
   int64_t now = 0;
   for (int i = 0; i < 20; ++i, now += 60'000) {
     run_round(rounds, now, now + 50'000);

@@ -20,7 +20,7 @@ void Speculation::run(state::Yielder* yielder) {
   ASSERT(!is_over_, "a speculation must run only once");
   pauses_ = yielder;
   begun_ = clock_.now();
-  const Extent speculative = extent();
+  const SpeculativeRange speculative = extent();
   state::BatchReader reader(subject_.batch.view());
   state::BatchCommand command;
   bool goes_on = true;
@@ -32,7 +32,7 @@ void Speculation::run(state::Yielder* yielder) {
       goes_on = add(command);
       continue;
     }
-    if (machine_.effort_of(command.service, command.body) == state::Effort::kSpeculative) {
+    if (machine_.effort_of(command.service, command.body) == state::ExecutionMode::kSpeculative) {
       goes_on = run_speculative(command, ordinal);
     } else if (goes_on = add(command); goes_on) {
       (void)speculate(command);
@@ -54,12 +54,12 @@ bool Speculation::is_slow() const {
   return std::accumulate(times_.begin(), times_.end(), Duration()) >= FairQueue::kSlowScript;
 }
 
-Speculation::Extent Speculation::extent() const {
-  Extent extent;
+Speculation::SpeculativeRange Speculation::extent() const {
+  SpeculativeRange extent;
   state::BatchReader reader(subject_.batch.view());
   state::BatchCommand command;
   for (size_t count = 1; reader.next(command); ++count) {
-    if (machine_.effort_of(command.service, command.body) == state::Effort::kSpeculative) {
+    if (machine_.effort_of(command.service, command.body) == state::ExecutionMode::kSpeculative) {
       extent = {count, extent.services | service_bit(command.service)};
     }
   }

@@ -32,20 +32,20 @@
 
 namespace quorate::node {
 
-class Speculation final : public state::LongWork, private state::Yielder {
+class Speculation final : public state::LongCommand, private state::Yielder {
  public:
   // The time budget for executing one batch. Once it is used up, no further speculative command
   // (such as a script) is started. The remaining commands go into the next batch.
   static constexpr Duration kLongEnough = Duration::millis(100);
 
-  struct Subject {
+  struct SpeculationInput {
     Buffer batch;
     state::ApplyContext apply_context;
     Term term;
   };
 
   // The references must outlive the Speculation.
-  Speculation(Subject subject, state::GroupMachine& machine, const env::Clock& clock,
+  Speculation(SpeculationInput subject, state::GroupMachine& machine, const env::Clock& clock,
               Counters& counters)
       : subject_(std::move(subject)), machine_(machine), clock_(clock), counters_(counters) {}
 
@@ -80,12 +80,12 @@ class Speculation final : public state::LongWork, private state::Yielder {
  private:
   // Describes the part of the batch that must be executed before it is logged: the speculative
   // commands, and the earlier commands whose effects they could see.
-  struct Extent {
+  struct SpeculativeRange {
     size_t commands = 0;    // up to and including the last speculative command
     uint32_t services = 0;  // a bit for each service with a speculative command
   };
 
-  [[nodiscard]] Extent extent() const;
+  [[nodiscard]] SpeculativeRange extent() const;
   // These functions process the next command of the batch. They return false if the log entry is
   // full or the time budget (kLongEnough) is used up. The entry then ends before this command.
   [[nodiscard]] bool run_speculative(state::BatchCommand command, size_t ordinal);
@@ -93,7 +93,7 @@ class Speculation final : public state::LongWork, private state::Yielder {
   [[nodiscard]] state::SpeculationResult speculate(const state::BatchCommand& command);
   bool maybe_yield() override;
 
-  const Subject subject_;
+  const SpeculationInput subject_;
   state::GroupMachine& machine_;
   const env::Clock& clock_;
   Counters& counters_;

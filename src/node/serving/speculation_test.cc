@@ -23,7 +23,7 @@ struct TallyControl {
   bool is_held = false;  // long commands keep yielding while this is true
   int stops = 0;         // commands for which maybe_yield() returned false
   int tries = 0;
-  const state::Hosted* stuck = nullptr;  // like is_held, for one replica
+  const state::AnyMachine* stuck = nullptr;  // like is_held, for one replica
 } tally_control;
 
 // A state machine that holds one number. Each command returns the new value:
@@ -33,29 +33,29 @@ struct TallyControl {
 //   huge      like "double", but its replacement command is 9 MiB long
 //   peek      speculative; yields and changes nothing
 //   =A,B,T    a replacement command: changes A to B at stamp T
-class Tally final : public state::Hosted {
+class Tally final : public state::AnyMachine {
  public:
   bool apply(std::string_view command, const state::ApplyContext& context,
              std::string* answer) override {
-    EXPECT_NE(effort_of(command), state::Effort::kSpeculative) << "it is in the log";
+    EXPECT_NE(effort_of(command), state::ExecutionMode::kSpeculative) << "it is in the log";
     const std::string said = answer_of(run(command, context));
     if (answer != nullptr) {
       *answer += said;
     }
     return true;
   }
-  state::Effort effort_of(std::string_view command) const override {
+  state::ExecutionMode effort_of(std::string_view command) const override {
     return command == "double" || command == "huge" || command == "peek"
-               ? state::Effort::kSpeculative
-           : command == "long" ? state::Effort::kLong
-                               : state::Effort::kShort;
+               ? state::ExecutionMode::kSpeculative
+           : command == "long" ? state::ExecutionMode::kLong
+                               : state::ExecutionMode::kShort;
   }
   void begin_speculation() override { before_speculation_ = value_; }
   void speculate(std::string_view command, const state::ApplyContext& context,
                  state::SpeculationResult& result) override {
     const uint64_t before = value_;
     const Status status = run(command, context);
-    if (effort_of(command) == state::Effort::kSpeculative) {
+    if (effort_of(command) == state::ExecutionMode::kSpeculative) {
       ++tally_control.tries;
       result = {replacement(before, context) + (command == "huge" ? std::string(9 << 20, ' ') : ""),
                 answer_of(status), value_ != before};
@@ -128,9 +128,9 @@ class Tally final : public state::Hosted {
 };
 
 constexpr sim::SimulatedService kTallyService[] = {
-    {.is_used = [](const sim::Plan&) { return true; },
+    {.is_used = [](const sim::SimulationPlan&) { return true; },
      .add =
-         [](const sim::Plan&, state::SpillDisk&, state::Registry& registry) {
+         [](const sim::SimulationPlan&, state::SpillDisk&, state::Registry& registry) {
            registry.add(kTally, [] { return std::make_unique<Tally>(); });
          }}};
 
@@ -160,7 +160,7 @@ class Tallies : public ::testing::Test {
 
   state::Done hear() {
     return [&heard = heard_.emplace_back()](const Status& status, std::string_view answer,
-                                            const state::Origin&) {
+                                            const state::AnswerOrigin&) {
       Reader reader(answer);
       const Status said = status.ok() ? state::decode_status(reader) : status;
       heard = said.ok() && reader.left() != 0 ? reader.rest() : row_of(said.code()).name;
@@ -201,7 +201,7 @@ class Tallies : public ::testing::Test {
     return heard;
   }
 
-  const sim::Plan plan_;
+  const sim::SimulationPlan plan_;
   sim::World world_{5};
   sim::Cluster all_{world_, plan_, kTallyService};
   std::deque<std::string> heard_;
@@ -335,12 +335,12 @@ TEST_F(Tallies, a_follower_asks_the_leader_whose_scripts_have_caused_a_timeout) 
     run_for(Duration::millis(100));
     return asking.request_timeout().has_value();
   };
-  const uint32_t innocent = Sender().user + 1;
+  const uint32_t innocent = FairnessKey().user + 1;
   run_for(RequestTimeout::kWaitMin);
   EXPECT_FALSE(counts(innocent));
   (void)await(hold(leader(), "peek"));
   (void)hold(leader(), "peek");  // the leader must answer while a script runs
-  EXPECT_FALSE(counts(Sender().user));
+  EXPECT_FALSE(counts(FairnessKey().user));
   EXPECT_TRUE(counts(innocent));
 }
 
@@ -533,7 +533,7 @@ TEST_F(Tallies, the_original_command_is_rerun_if_the_entry_with_its_effects_is_o
 
 TEST_F(Tallies, a_command_that_a_dead_leader_has_committed_counts_once) {
   Heard slow = hold(follower(), "long");
-  all_.end(leader(), sim::Cluster::End::kKill);
+  all_.end(leader(), sim::Cluster::CrashKind::kKill);
   tally_control.is_held = false;
   EXPECT_EQ(await(slow), "2");
   EXPECT_EQ(await(query(leader())), "2");
@@ -558,7 +558,7 @@ TEST_F(Tallies, a_command_without_a_quorum_is_unknown_only_if_it_was_sent) {
   const NodeId entry_node = follower();
   Heard sent = propose(entry_node, "add", {}, Duration::seconds(2));
   all_.pause(leader());
-  all_.end(NodeId(entry_node.value() % 3 + 1), sim::Cluster::End::kKill);
+  all_.end(NodeId(entry_node.value() % 3 + 1), sim::Cluster::CrashKind::kKill);
   EXPECT_EQ(await(sent), "unknown_outcome");
   EXPECT_EQ(await(propose(entry_node, "add", {}, Duration::seconds(2))), "unavailable");
 }
@@ -570,7 +570,7 @@ TEST_F(Tallies, a_speculative_command_is_abandoned_after_a_second_leader_change)
   run_until([&] { return node(entry_node).counters().repeated == 1; });
   run_for(Duration::seconds(1));
   EXPECT_EQ(fatal, "");
-  all_.end(leader(), sim::Cluster::End::kKill);
+  all_.end(leader(), sim::Cluster::CrashKind::kKill);
   EXPECT_EQ(await(fatal), "unknown_outcome");
 }
 

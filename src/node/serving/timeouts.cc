@@ -45,22 +45,24 @@ std::optional<TimedOutRequest> decode_timeout_query(std::string_view query, Inst
   return request;
 }
 
-void UserTimes::add(uint32_t user, Duration time, Instant now) {
+void TimePerUser::add(uint32_t user, Duration time, Instant now) {
   for (auto it = samples_.rbegin(); it != samples_.rend() && now - it->at < kSampleLength; ++it) {
     if (it->user == user) {
       it->time = it->time + time;
       return;
     }
   }
-  const auto is_recent = [now](const Sample& sample) { return now - sample.at < kEndlessWindow; };
+  const auto is_recent = [now](const UsageSample& sample) {
+    return now - sample.at < kEndlessWindow;
+  };
   const auto oldest = samples_.begin() + (samples_.size() == kUserSamplesMax ? 1 : 0);
   samples_.erase(samples_.begin(), std::find_if(oldest, samples_.end(), is_recent));
   samples_.push_back({now, user, time});
 }
 
-bool UserTimes::is_heavy(uint32_t user, Instant now) const {
+bool TimePerUser::is_heavy(uint32_t user, Instant now) const {
   Duration sum;
-  for (const Sample& sample : samples_) {
+  for (const UsageSample& sample : samples_) {
     const Duration window = sample.time >= kHeavyTime ? kEndlessWindow : kUsageWindow;
     if (sample.user == user && now - sample.at < window) {
       sum = sum + sample.time;
@@ -69,9 +71,9 @@ bool UserTimes::is_heavy(uint32_t user, Instant now) const {
   return sum >= kHeavyTime;
 }
 
-bool UserTimes::are_others_heavy(uint32_t user, Instant now) const {
+bool TimePerUser::are_others_heavy(uint32_t user, Instant now) const {
   Duration sum;
-  for (const Sample& sample : samples_) {
+  for (const UsageSample& sample : samples_) {
     if (sample.user != user && now - sample.at < kUsageWindow) {
       sum = sum + sample.time;
     }

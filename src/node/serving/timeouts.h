@@ -25,7 +25,7 @@ namespace quorate::node {
 struct TimedOutRequest {
   Instant begun;
   bool may_be_self_inflicted = false;
-  uint32_t user = 0;  // see Sender::user
+  uint32_t user = 0;  // see FairnessKey::user
 };
 
 [[nodiscard]] std::string encode_timeout_query(const TimedOutRequest& request, Instant now);
@@ -34,7 +34,7 @@ struct TimedOutRequest {
                                                                   Instant now);
 
 // Records how much of a replica's time each user has recently taken, for one kind of request.
-class UserTimes {
+class TimePerUser {
  public:
   void add(uint32_t user, Duration time, Instant now);
   // True if the user has taken enough time to explain a timeout: either in the last seconds, or in
@@ -45,13 +45,13 @@ class UserTimes {
 
  private:
   // The time of one user's requests that have ended in the second after `at`.
-  struct Sample {
+  struct UsageSample {
     Instant at;
     uint32_t user;
     Duration time;
   };
 
-  std::vector<Sample> samples_;  // oldest first
+  std::vector<UsageSample> samples_;  // oldest first
 };
 
 }  // namespace quorate::node

@@ -9,7 +9,7 @@ namespace {
 Instant at_second(int64_t second) { return Instant() + Duration::seconds(second); }
 
 TEST(user_times, many_short_scripts_add_up_and_are_forgotten) {
-  UserTimes times;
+  TimePerUser times;
   for (uint32_t count = 0; count < 200; ++count) {
     EXPECT_FALSE(times.are_others_heavy(9, at_second(count / 50)));
     times.add(count % 3, Duration::millis(20), at_second(count / 50));
@@ -19,7 +19,7 @@ TEST(user_times, many_short_scripts_add_up_and_are_forgotten) {
 }
 
 TEST(user_times, a_user_with_many_short_scripts_is_heavy_only_while_they_run) {
-  UserTimes times;
+  TimePerUser times;
   for (int count = 0; count < 45; ++count) {
     times.add(1, Duration::millis(300), at_second(count / 3));
   }
@@ -28,7 +28,7 @@ TEST(user_times, a_user_with_many_short_scripts_is_heavy_only_while_they_run) {
 }
 
 TEST(user_times, one_endless_script_marks_its_user_for_a_minute) {
-  UserTimes times;
+  TimePerUser times;
   for (uint32_t user = 0; user < 13; ++user) {
     times.add(user, Duration::seconds(5), at_second(5 * user));
     EXPECT_EQ(times.is_heavy(0, at_second(5 * user)), user < 12) << user;

@@ -21,7 +21,7 @@ class GroupTurn {
   // Returns true if a small batch should wait for more commands until the current WAL flush or
   // replication round ends. The group is marked dirty at that time.
   [[nodiscard]] virtual bool hold() = 0;
-  [[nodiscard]] virtual Rounds& rounds() = 0;
+  [[nodiscard]] virtual ProposalRounds& rounds() = 0;
 
  protected:
   ~GroupTurn() = default;
@@ -31,7 +31,7 @@ class GroupTurn {
 // which responses leave the node. Requests implements it.
 class RequestRouter {
  public:
-  struct TakenBack {
+  struct ReroutedCommand {
     Instant deadline;
     bool first = false;  // the command goes to the head of the group's retry queue
   };
@@ -39,7 +39,7 @@ class RequestRouter {
   // Reroutes a command that this node accepted as the leader but could not commit: the command was
   // never logged, or its log entry was overwritten.
   virtual void take_back(GroupId id, const state::BatchCommand& command, state::Done done,
-                         TakenBack how) = 0;
+                         ReroutedCommand how) = 0;
   // Forwards a read to the leader, because the local replica cannot get a read index, for example
   // because it was removed.
   virtual void hand_on(GroupId id, WaitingRead waiting) = 0;

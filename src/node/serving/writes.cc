@@ -37,8 +37,9 @@ void Writes::add(const state::Command& command, state::Done&& done, Instant dead
          state_.origin());
     return;
   }
-  std::optional<Sender> sender;
-  if (state_.machine().effort_of(command.service, command.body) == state::Effort::kSpeculative) {
+  std::optional<FairnessKey> sender;
+  if (state_.machine().effort_of(command.service, command.body) ==
+      state::ExecutionMode::kSpeculative) {
     sender = context_.options.sender_of({.service = command.service, .body = command.body});
   }
   proposals_.add(command, std::move(done), deadline, sender);
@@ -46,7 +47,7 @@ void Writes::add(const state::Command& command, state::Done&& done, Instant dead
   turn_.mark_dirty();
 }
 
-void Writes::propose_batches(const Expiry& expiry, Instant now) {
+void Writes::propose_batches(const ExpiryDriver& expiry, Instant now) {
   is_throttled_ = false;
   if (speculation_ != nullptr) {
     advance_speculation();
@@ -75,7 +76,7 @@ void Writes::propose_batches(const Expiry& expiry, Instant now) {
   note_stall(stall, now);
 }
 
-WriteStall Writes::prepare_batch(const Expiry& expiry, bool is_first, Instant now) {
+WriteStall Writes::prepare_batch(const ExpiryDriver& expiry, bool is_first, Instant now) {
   ASSERT(proposals_.has_batch());
   if (log_.raft().transferring() || is_removing_itself()) {
     // The commands are forwarded when this replica has stepped down. If a transfer fails, the group
@@ -153,7 +154,7 @@ bool Writes::propose_batch(Instant now) {
   proposals_.proposed(*index, log_.raft().term());
   flow_control_.on_proposed();
   if (speculation == nullptr || !speculation->is_slow()) {
-    first_ = Proposals::First::kScripts;
+    first_ = Proposals::SpeculativeQueue::kScripts;
   }
   if (round_ == 0) {
     round_ = turn_.rounds().join();
@@ -220,7 +221,7 @@ void Writes::charge_throttle(size_t bytes, Instant now) {
   }
 }
 
-void Writes::propose_due(Expiry& expiry, Instant now) {
+void Writes::propose_due(ExpiryDriver& expiry, Instant now) {
   if (!expiry.may_check(now) || !log_.leads() || state_.applied() < log_.commit() ||
       is_removing_itself()) {
     return;
@@ -335,7 +336,7 @@ void Writes::leave_round() {
 // The leader runs commands such as scripts before it logs their effects (speculative execution).
 // They must see all earlier writes, so the leader must first apply its whole log. That takes at
 // most one replication round, because no later batch is proposed meanwhile.
-bool Writes::may_begin_speculation(const Expiry& expiry) const {
+bool Writes::may_begin_speculation(const ExpiryDriver& expiry) const {
   return proposals_.next_is_speculative() && speculation_ == nullptr && log_.leads() &&
          !is_throttled_ && !log_.raft().transferring() && state_.is_whole() &&
          expiry.command().empty() && state_.applied() == log_.raft().last_index() &&
@@ -347,7 +348,7 @@ bool Writes::begin_speculation(Instant now) {
   ASSERT(state_.applied() == log_.raft().last_index(), "a script must see the whole log");
   const state::ApplyContext apply_context{state_.leader_time(now), log_.raft().last_index().next()};
   speculation_ = std::make_unique<Speculation>(
-      Speculation::Subject{proposals_.next_batch(), apply_context, log_.raft().term()},
+      Speculation::SpeculationInput{proposals_.next_batch(), apply_context, log_.raft().term()},
       state_.machine(), context_.clock, context_.counters);
   due_went_first_ = false;
   advance_speculation();
@@ -383,10 +384,10 @@ void Writes::answer_speculative() {
   proposals_.charge_next(speculation_->times());
   if (speculation_->is_slow()) {
     must_reorder_ = true;
-    first_ = Proposals::First::kWrites;
+    first_ = Proposals::SpeculativeQueue::kWrites;
     reads_first_until_ = context_.clock.now() + speculation_->duration();
     for (size_t ordinal = 0; ordinal < speculation_->times().size(); ++ordinal) {
-      if (const std::optional<Sender> sender = proposals_.sender_in_next(ordinal)) {
+      if (const std::optional<FairnessKey> sender = proposals_.sender_in_next(ordinal)) {
         script_times_.add(sender->user, speculation_->times()[ordinal], context_.now);
       }
     }
@@ -425,7 +426,7 @@ void Writes::answer_after_round(const state::BatchCommand& command, std::string 
   read.done = [&router = router_, term = log_.raft().term(), from = state_.origin(), deadline,
                again = command, body = std::string(command.body), answer = std::move(answer),
                done = std::move(done)](const Status& status, std::string_view,
-                                       const state::Origin&) mutable {
+                                       const state::AnswerOrigin&) mutable {
     if (!status.ok()) {
       done(status, {}, from);
     } else if (router.term_led(from.group) == term) {

@@ -42,7 +42,7 @@ class Peers;
 class Writes final : private state::AnswerSink {
  public:
   // The other components of the same Group.
-  struct Parts {
+  struct Dependencies {
     GroupTurn& turn;
     GroupLog& log;
     GroupState& state;
@@ -50,7 +50,7 @@ class Writes final : private state::AnswerSink {
     Queries& queries;
   };
 
-  Writes(Context& context, const Peers& peers, RequestRouter& router, const Parts& parts)
+  Writes(Context& context, const Peers& peers, RequestRouter& router, const Dependencies& parts)
       : context_(context),
         peers_(peers),
         router_(router),
@@ -65,9 +65,9 @@ class Writes final : private state::AnswerSink {
   // Adds the command to the batch that is being collected. Each batch becomes one log entry.
   void add(const state::Command& command, state::Done&& done, Instant deadline);
   // Proposes the queued batches in order, until one has to wait.
-  void propose_batches(const Expiry& expiry, Instant now);
+  void propose_batches(const ExpiryDriver& expiry, Instant now);
   // Proposes an expiry command if anything has expired.
-  void propose_due(Expiry& expiry, Instant now);
+  void propose_due(ExpiryDriver& expiry, Instant now);
   // True if the next batch is delayed because a replica cannot write snapshots as fast as its log
   // grows (SnapshotBacklog), or because a follower is behind with applying (FlowControl).
   [[nodiscard]] bool is_throttled() const { return is_throttled_; }
@@ -86,7 +86,7 @@ class Writes final : private state::AnswerSink {
   // True if this replica has spent much of the last seconds on applying long commands, or on the
   // scripts of users other than `user`, and little on the scripts of `user`.
   [[nodiscard]] bool is_saturated_by_others(uint32_t user, Instant now) const;
-  // The groups of a node propose together, in rounds, to share syncs and frames (Rounds in
+  // The groups of a node propose together, in rounds, to share syncs and frames (ProposalRounds in
   // rounds.h). Returns true once this group has applied the entry that it proposed in its round.
   // The caller must call leave_round() then, and whenever the replica's role changes.
   [[nodiscard]] bool is_round_over() const { return round_ != 0 && state_.applied() >= round_end_; }
@@ -99,7 +99,7 @@ class Writes final : private state::AnswerSink {
   [[nodiscard]] bool outcome_open() const { return !log_.leads() && proposals_.outcome_open(); }
 
   // ---- speculation ------------------------------------------------------------------------------
-  [[nodiscard]] bool may_begin_speculation(const Expiry& expiry) const;
+  [[nodiscard]] bool may_begin_speculation(const ExpiryDriver& expiry) const;
   // The leader runs a batch with a script before proposing it (speculation.h). Returns that
   // execution, or null if none has started. It exists until it is proposed or discarded.
   [[nodiscard]] Speculation* speculation() const { return speculation_.get(); }
@@ -115,7 +115,7 @@ class Writes final : private state::AnswerSink {
   [[nodiscard]] bool is_removing_itself() const;
   // Gets the oldest batch ready to be proposed. Returns why it must wait, or kNone. `is_first` is
   // false if a batch has just been proposed, whose flush this one can share.
-  [[nodiscard]] WriteStall prepare_batch(const Expiry& expiry, bool is_first, Instant now);
+  [[nodiscard]] WriteStall prepare_batch(const ExpiryDriver& expiry, bool is_first, Instant now);
   // Proposes the prepared batch. Returns false if Raft has refused it.
   [[nodiscard]] bool propose_batch(Instant now);
   void note_stall(WriteStall reason, Instant now);
@@ -148,8 +148,9 @@ class Writes final : private state::AnswerSink {
   std::unique_ptr<Speculation> speculation_;
   bool due_went_first_ = false;  // an expiry command was proposed since the last speculation
   bool is_throttled_ = false;
-  bool must_reorder_ = false;                            // set after a slow script or a long write
-  Proposals::First first_ = Proposals::First::kScripts;  // kWrites if a slow script ran last
+  bool must_reorder_ = false;  // set after a slow script or a long write
+  Proposals::SpeculativeQueue first_ =
+      Proposals::SpeculativeQueue::kScripts;  // kWrites if a slow script ran last
   // After a slow speculative execution, the waiting reads may take as long before the next begins.
   Instant reads_first_until_;
   // The state of the write rate limiter. Each proposed batch advances this time by its size divided
@@ -161,9 +162,10 @@ class Writes final : private state::AnswerSink {
   // The end of the last time slice, if it has left a long command paused; otherwise never().
   Instant paused_at_ = Instant::never();
   Instant saturated_until_;  // see is_saturated_by_others()
-  UserTimes script_times_;
-  uint64_t round_ = 0;  // the replication round that this group has joined (see Rounds), or zero
-  Index round_end_;     // the group leaves the round when this index is applied
+  TimePerUser script_times_;
+  uint64_t round_ =
+      0;  // the replication round that this group has joined (see ProposalRounds), or zero
+  Index round_end_;  // the group leaves the round when this index is applied
 };
 
 }  // namespace quorate::node

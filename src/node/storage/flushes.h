@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Flushes: the groups and messages that wait until the log is durable.
+// FlushQueue: the groups and messages that wait until the log is durable.
 //
 //   add() --> waits for the next flush --> begin() --> covered() --> the disk --> end(), clear()
 //
@@ -24,7 +24,7 @@
 
 namespace quorate::node {
 
-class Flushes {
+class FlushQueue {
  public:
   // The longest time that proposals wait for the current flush to end, to form a larger batch
   // (group commit). The wait is limited so that a slow disk on the leader does not block writes: a
@@ -33,7 +33,7 @@ class Flushes {
   // A disk that has not finished a flush after this time counts as hung.
   static constexpr Duration kHangs = Duration::seconds(1);
 
-  struct Waiting {
+  struct WaitingGroup {
     GroupId group;
     uint64_t birth = 0;  // identifies the replica, in case it is replaced during the flush
     raft::PersistPoint point = {};
@@ -42,15 +42,15 @@ class Flushes {
     size_t messages = 0;  // the number of its messages in Flush::messages
   };
   struct Flush {
-    std::vector<Waiting> groups;
+    std::vector<WaitingGroup> groups;
     std::vector<raft::Message> messages;
   };
 
   // Makes a group wait for the next flush, after which everything now in the WAL is durable.
-  void add(const Waiting& waiting) { next_.groups.push_back(waiting); }
+  void add(const WaitingGroup& waiting) { next_.groups.push_back(waiting); }
   // Like add() above, and also takes over the messages in `after`, which may only be sent once the
   // flush is complete.
-  void add(Waiting waiting, std::vector<raft::Message>& after) {
+  void add(WaitingGroup waiting, std::vector<raft::Message>& after) {
     waiting.messages = after.size();
     add(waiting);
     std::move(after.begin(), after.end(), std::back_inserter(next_.messages));
@@ -117,18 +117,18 @@ class FlushTimes {
     if (samples_[next_].at == Instant::never() || now - samples_[next_].at > kWindow) {
       return {};
     }
-    std::array<Sample, kSamples> sorted = samples_;
-    std::ranges::nth_element(sorted, sorted.begin() + kSamples / 2, {}, &Sample::took);
+    std::array<LatencySample, kSamples> sorted = samples_;
+    std::ranges::nth_element(sorted, sorted.begin() + kSamples / 2, {}, &LatencySample::took);
     return std::max(sorted[kSamples / 2].took, Duration::micros(1));
   }
 
  private:
-  struct Sample {
+  struct LatencySample {
     Duration took;
     Instant at = Instant::never();
   };
 
-  std::array<Sample, kSamples> samples_;
+  std::array<LatencySample, kSamples> samples_;
   size_t next_ = 0;  // the index of the oldest sample, which add() overwrites next
 };
 

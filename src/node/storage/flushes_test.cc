@@ -9,7 +9,7 @@ namespace quorate::node {
 namespace {
 
 TEST(flushes, a_flush_covers_only_what_was_added_before_it_began) {
-  Flushes flushes;
+  FlushQueue flushes;
   std::vector<raft::Message> after(2);
   flushes.add({GroupId(1)}, after);
   EXPECT_TRUE(after.empty());
@@ -27,14 +27,14 @@ TEST(flushes, a_flush_covers_only_what_was_added_before_it_began) {
 }
 
 TEST(flushes, a_slow_flush_is_not_awaited_and_a_very_slow_one_counts_as_hung) {
-  Flushes flushes;
+  FlushQueue flushes;
   flushes.begin(Instant());
   flushes.add({GroupId(1)});
-  const auto any = [](const Flushes::Waiting&) { return true; };
+  const auto any = [](const FlushQueue::WaitingGroup&) { return true; };
   EXPECT_TRUE(flushes.is_worth_waiting_for(Instant()));
-  EXPECT_FALSE(flushes.is_worth_waiting_for(Instant() + Flushes::kWorthWaiting));
-  EXPECT_FALSE(flushes.hangs(Instant() + Flushes::kWorthWaiting, any));
-  EXPECT_TRUE(flushes.hangs(Instant() + Flushes::kHangs, any));
+  EXPECT_FALSE(flushes.is_worth_waiting_for(Instant() + FlushQueue::kWorthWaiting));
+  EXPECT_FALSE(flushes.hangs(Instant() + FlushQueue::kWorthWaiting, any));
+  EXPECT_TRUE(flushes.hangs(Instant() + FlushQueue::kHangs, any));
 }
 
 TEST(flush_times, only_many_recent_slow_flushes_make_a_disk_slow) {

@@ -30,7 +30,7 @@ Result<Index> GroupLog::propose(Buffer payload, Stamp at, Instant now) {
   append.at = at;
   append.payload = std::move(payload);
   raft::Receivers followers;
-  raft::Duties duties;
+  raft::ReadyState duties;
   if (!raft_.propose_single(append, followers, duties, now)) {
     return raft_.propose(raft::EntryKind::kCommand, append.at, std::move(append.payload), now);
   }
@@ -43,7 +43,7 @@ Result<Index> GroupLog::propose(Buffer payload, Stamp at, Instant now) {
 
 bool GroupLog::accept(const raft::SingleAppend& append, NodeId from, Instant now) {
   storage_.wal().fetch_ahead(id_);
-  raft::Duties duties;
+  raft::ReadyState duties;
   if (!raft_.accept_single(append, from, duties, now)) {
     return false;
   }
@@ -58,7 +58,7 @@ bool GroupLog::accept(const raft::SingleAppend& append, NodeId from, Instant now
   return true;
 }
 
-void GroupLog::append_single(const raft::SingleAppend& append, const raft::Duties& duties) {
+void GroupLog::append_single(const raft::SingleAppend& append, const raft::ReadyState& duties) {
   constexpr auto kKind = static_cast<uint8_t>(raft::EntryKind::kCommand);
   const wal::Record record{append.previous.next(), append.term, kKind, append.at, append.payload};
   wal::State state;

@@ -17,23 +17,23 @@
 
 namespace quorate::node {
 
-class Flushes;
+class FlushQueue;
 class PeerOutboxes;
 class Storage;
 
 class GroupLog {
  public:
-  struct Parts {
+  struct Dependencies {
     Context& context;
     Storage& storage;
     PeerOutboxes& outboxes;
-    Flushes& flushes;
+    FlushQueue& flushes;
   };
 
   // `birth` is a number that distinguishes this replica from earlier, destroyed replicas of the
   // same group on this node (replicas.h).
-  GroupLog(GroupId id, uint64_t birth, const raft::Options& options, raft::Restored restored,
-           const Parts& parts)
+  GroupLog(GroupId id, uint64_t birth, const raft::Options& options, raft::RestoredState restored,
+           const Dependencies& parts)
       : id_(id),
         birth_(birth),
         context_(parts.context),
@@ -96,7 +96,7 @@ class GroupLog {
   [[nodiscard]] Index commit() const { return commit_; }
 
  private:
-  void append_single(const raft::SingleAppend& append, const raft::Duties& duties);
+  void append_single(const raft::SingleAppend& append, const raft::ReadyState& duties);
   void send(std::span<const raft::Message> messages);
   void on_unreadable(Index index, const Status& status, Instant now);
 
@@ -105,7 +105,7 @@ class GroupLog {
   Context& context_;
   Storage& storage_;
   PeerOutboxes& outboxes_;
-  Flushes& flushes_;
+  FlushQueue& flushes_;
   raft::Node raft_;
   Index commit_;
   // Entries that were read from the WAL and are not yet applied, in descending order of index.

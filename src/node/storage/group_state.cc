@@ -7,7 +7,7 @@
 
 namespace quorate::node {
 
-bool Slices::carry_out(state::LongWork& work) {
+bool TimeSlicer::carry_out(state::LongCommand& work) {
   if (is_paused()) {
     ASSERT(&work == work_, "no other work may start while a command is paused");
     if (!fiber_->resume()) {
@@ -30,7 +30,7 @@ bool Slices::carry_out(state::LongWork& work) {
   return true;
 }
 
-void Slices::stop() {
+void TimeSlicer::stop() {
   if (is_paused()) {
     is_stopping_ = true;
     const bool has_ended = carry_out(*work_);
@@ -39,7 +39,7 @@ void Slices::stop() {
   }
 }
 
-bool Slices::maybe_yield() {
+bool TimeSlicer::maybe_yield() {
   if (!is_stopping_ && fiber_ != nullptr &&
       (++yield_points_ >= context_.options.yield_points_per_turn || !has_time())) {
     ++context_.counters.pauses;

@@ -27,13 +27,13 @@
 
 namespace quorate::node {
 
-// GroupTime: the clock of one group, which keeps running across leader changes.
+// The clock of one group, which keeps running across leader changes.
 //
 // The timestamps of a group never decrease. The newest timestamp may be ahead of this node's wall
 // clock, if the previous leader's clock was ahead. Freezing the group's time until the wall clock
 // catches up would let keys outlive their TTL. So the group's time continues from the newest
 // timestamp, and runs 1/8 slower than the wall clock until the two meet.
-class GroupTime {
+class GroupClock {
  public:
   // Records the timestamp of a log entry. `now` is when this replica learned of it.
   void learn(Stamp stamp, Instant now) {
@@ -58,17 +58,17 @@ class GroupTime {
   Instant since_;
 };
 
-// Slices: the time slice that a group's state machine gets in one iteration of the event loop.
+// The time slice that a group's state machine gets in one iteration of the event loop.
 //
 // Short commands run on the loop's stack, and a slice can only end between two of them. A long
 // command or a speculative execution (of a script, before it is logged) runs on a fiber, so that
 // its maybe_yield() can return to the loop when the slice is over. The next slice resumes it. A
 // group has at most one such paused job at a time.
-class Slices final : public state::Pace, private state::Yielder, private Fiber::Job {
+class TimeSlicer final : public state::ApplyBudget, private state::Yielder, private Fiber::Job {
  public:
   static constexpr Duration kLength = Duration::millis(3);
 
-  explicit Slices(Context& context) : context_(context) {}
+  explicit TimeSlicer(Context& context) : context_(context) {}
 
   void begin(Instant now) {
     end_ = now + kLength;
@@ -79,7 +79,7 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
   // The crash guard (crash_guard.h) uses this to find out which command crashes the node.
   void set_stepping(bool is_stepping) { is_stepping_ = is_stepping; }
   // From now on, each completed command advances `mark`.
-  void report_to(CompletionMark& mark) { mark_ = &mark; }
+  void report_to(CompletionWatermark& mark) { mark_ = &mark; }
   void on_completed(Index entry, uint32_t position) override {
     if (mark_ != nullptr) {
       mark_->advance({entry.value(), position + 1});
@@ -88,7 +88,7 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
   // Starts or resumes `work`. Returns true if the work has finished, and false if it has paused
   // because the time slice is over. Work that finishes after a pause also ends the current time
   // slice, so that waiting reads are served before the next long command starts.
-  bool carry_out(state::LongWork& work) override;
+  bool carry_out(state::LongCommand& work) override;
   // Aborts paused work, if there is any. The work is resumed, and each of its calls to
   // maybe_yield() returns false, which tells it to give up.
   void stop();
@@ -103,13 +103,13 @@ class Slices final : public state::Pace, private state::Yielder, private Fiber::
   [[nodiscard]] bool has_time() const { return context_.clock.now() < end_; }
 
   Context& context_;
-  CompletionMark* mark_ = nullptr;
+  CompletionWatermark* mark_ = nullptr;
   Instant end_;
   Instant paused_since_;
   uint32_t yield_points_ = 0;  // calls of maybe_yield() in this slice
   bool is_stopping_ = false;
   bool is_stepping_ = false;
-  state::LongWork* work_ = nullptr;
+  state::LongCommand* work_ = nullptr;
   std::unique_ptr<Fiber> fiber_;  // the fiber on which work_ runs
 };
 
@@ -157,8 +157,8 @@ class GroupState {
     ASSERT(!is_occupied());
     ++in_entry_;
   }
-  // Advances the group's clock (GroupTime) to the newest applied timestamp, if the clock is behind.
-  // `now` is the current time.
+  // Advances the group's clock (GroupClock) to the newest applied timestamp, if the clock is
+  // behind. `now` is the current time.
   void learn_time(Instant now) { time_.learn(stamp_, now); }
   // Sets the applied index and the timestamp, after the machine was restored from a snapshot.
   void jump_to(Position at, Instant now) {
@@ -180,7 +180,7 @@ class GroupState {
   void forget_replay_time() { replay_time_ = Duration(); }
   void set_halted(bool is_halted) { is_halted_ = is_halted; }
   void set_rebuilding(bool is_rebuilding) { is_rebuilding_ = is_rebuilding; }
-  [[nodiscard]] Slices& slices() { return slices_; }
+  [[nodiscard]] TimeSlicer& slices() { return slices_; }
   [[nodiscard]] state::GroupMachine& machine() { return *machine_; }
   // Returns the timestamp that this replica, as the leader, gives to a new entry.
   [[nodiscard]] Stamp leader_time(Instant now) {
@@ -195,7 +195,7 @@ class GroupState {
   [[nodiscard]] Stamp time_at(Instant now) const {
     return std::max(stamp_, time_.at(context_.clock.wall_at(now), now));
   }
-  [[nodiscard]] state::Origin origin(Duration staleness = {}) const {
+  [[nodiscard]] state::AnswerOrigin origin(Duration staleness = {}) const {
     return {id_, applied_, staleness, context_.options.id};
   }
   // True if a committed entry or a snapshot cannot be decoded, usually because a newer release
@@ -231,10 +231,10 @@ class GroupState {
   Context& context_;
   Index applied_;
   Stamp stamp_;  // the newest applied timestamp; never decreases
-  GroupTime time_;
+  GroupClock time_;
   Duration replay_time_;
   std::unique_ptr<state::GroupMachine> machine_;
-  Slices slices_;
+  TimeSlicer slices_;
 };
 
 }  // namespace quorate::node

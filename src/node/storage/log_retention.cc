@@ -7,7 +7,7 @@
 namespace quorate::node {
 
 void LogRetention::release(GroupId group, Index index, Term term) {
-  Retained& retained = groups_[group];
+  RetainedLog& retained = groups_[group];
   retained.points.push_back({index, term});
   retained.bytes = wal_.bytes_through(group, index);
   compact_unneeded(group);
@@ -51,8 +51,8 @@ void LogRetention::compact_unneeded(GroupId group) {
 }
 
 void LogRetention::compact_oldest(GroupId group) {
-  Retained& retained = groups_.at(group);
-  const Point point = retained.points.front();
+  RetainedLog& retained = groups_.at(group);
+  const LogPoint point = retained.points.front();
   if (readers_.has_value() && is_needed(group, point.index)) {
     lost_.push_back(group);
   }

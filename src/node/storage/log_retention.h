@@ -48,12 +48,12 @@ class LogRetention {
   [[nodiscard]] uint64_t live_bytes_of(GroupId group) const;
 
  private:
-  struct Point {
+  struct LogPoint {
     Index index;
     Term term;
   };
-  struct Retained {
-    std::deque<Point> points;
+  struct RetainedLog {
+    std::deque<LogPoint> points;
     uint64_t bytes = 0;
   };
 
@@ -62,8 +62,8 @@ class LogRetention {
   void compact_oldest(GroupId group);
 
   wal::Wal& wal_;
-  std::optional<Readers> readers_;      // empty until the readers are known
-  std::map<GroupId, Retained> groups_;  // only the groups whose compaction is postponed
+  std::optional<Readers> readers_;         // empty until the readers are known
+  std::map<GroupId, RetainedLog> groups_;  // only the groups whose compaction is postponed
   std::vector<GroupId> lost_;
 };
 

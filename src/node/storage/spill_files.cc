@@ -11,10 +11,10 @@ const std::string kDirectory = "spill";
 
 }  // namespace
 
-class SpillFiles::Area final : public state::SpillArea {
+class SpillFiles::FileArea final : public state::SpillArea {
  public:
-  Area(SpillFiles& files, uint64_t number) : files_(files), number_(number) {}
-  ~Area() override { clear(); }
+  FileArea(SpillFiles& files, uint64_t number) : files_(files), number_(number) {}
+  ~FileArea() override { clear(); }
 
   void write(uint64_t address, std::string pages, Done done) override {
     env::File* const file = open(address);
@@ -22,7 +22,7 @@ class SpillFiles::Area final : public state::SpillArea {
       return done(false);
     }
     file->write_aside(
-        address % kFileBytes, std::move(pages), env::Sync::kNone,
+        address % kFileBytes, std::move(pages), env::SyncMode::kNone,
         [done = std::move(done)](const Status& status) mutable { done(status.ok()); });
   }
 
@@ -105,7 +105,7 @@ SpillFiles::SpillFiles(env::Disk& disk, uint64_t memory_bytes_max)
 }
 
 std::unique_ptr<state::SpillArea> SpillFiles::open_area() {
-  return std::make_unique<Area>(*this, ++areas_);
+  return std::make_unique<FileArea>(*this, ++areas_);
 }
 
 }  // namespace quorate::node

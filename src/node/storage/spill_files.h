@@ -35,7 +35,7 @@ class SpillFiles final : public state::SpillDisk {
   [[nodiscard]] state::SpillBudget& budget() override { return budget_; }
 
  private:
-  class Area;
+  class FileArea;
 
   env::Disk& disk_;
   state::SpillBudget budget_;

@@ -18,7 +18,7 @@ namespace quorate::node {
 namespace {
 
 using state::Spill;
-using state::Spilled;
+using state::SpillHandle;
 
 class SpillFilesTest : public ::testing::Test {
  protected:
@@ -31,9 +31,9 @@ class SpillFilesTest : public ::testing::Test {
     spill->use(*files);
     end = 0;
   }
-  std::pair<Spilled, std::string> put(char letter) {
+  std::pair<SpillHandle, std::string> put(char letter) {
     std::string bytes(Spill::kBlockBytes / 4, letter);
-    const Spilled item = spill->place(bytes, end);
+    const SpillHandle item = spill->place(bytes, end);
     spill->put(item, bytes);
     return {item, std::move(bytes)};
   }
@@ -54,7 +54,7 @@ class SpillFilesTest : public ::testing::Test {
 TEST_F(SpillFilesTest, items_can_be_read_back_and_a_file_is_deleted_with_its_last_item) {
   restart();
   EXPECT_EQ(file_count(), 0u) << "nothing is made before it is needed";
-  std::vector<std::pair<Spilled, std::string>> items;
+  std::vector<std::pair<SpillHandle, std::string>> items;
   for (char letter = 'a'; letter <= 'z'; ++letter) {
     items.push_back(put(letter));
     run();
@@ -87,7 +87,7 @@ TEST_F(SpillFilesTest, startup_removes_the_files_of_the_previous_process) {
 
 TEST_F(SpillFilesTest, damage_is_reported_with_its_location) {
   restart();
-  const std::pair<Spilled, std::string> first = put('a');
+  const std::pair<SpillHandle, std::string> first = put('a');
   for (char letter = 'b'; letter <= 'z'; ++letter) {
     (void)put(letter);
     run();

@@ -13,14 +13,15 @@
 namespace quorate::node {
 namespace {
 
-struct Copy {
+struct FileCopyNames {
   const char* name;
   const char* name_new;
 };
 
 // The two copies of the identity file, in the order in which they are written. So the first
 // readable copy is the newest.
-constexpr Copy kCopies[] = {{"identity", "identity.new"}, {"identity.copy", "identity.copy.new"}};
+constexpr FileCopyNames kCopies[] = {{"identity", "identity.new"},
+                                     {"identity.copy", "identity.copy.new"}};
 constexpr uint32_t kMagic = 0x51524944;  // "DIRQ"
 constexpr uint8_t kIdentityVersion = 14;
 constexpr size_t kBytesMax = 256 + 5 * (size_t{limits::kGroupsMax} + 1);
@@ -91,7 +92,7 @@ Result<Identity> decode_identity(std::string_view bytes) {
 namespace {
 
 // Returns the raw bytes of one copy of the identity file, or nothing if that copy does not exist.
-Result<std::optional<std::string>> read_copy(env::Disk& disk, const Copy& copy) {
+Result<std::optional<std::string>> read_copy(env::Disk& disk, const FileCopyNames& copy) {
   const Result<std::vector<std::string>> names = disk.list("");
   RETURN_IF_ERROR(names);
   if (std::find(names->begin(), names->end(), copy.name) == names->end()) {
@@ -109,7 +110,7 @@ Result<std::optional<std::string>> read_copy(env::Disk& disk, const Copy& copy) 
 }
 
 // Replaces the file atomically: write and sync a temporary file, rename it, sync the directory.
-Status write_copy(env::Disk& disk, const Copy& copy, const std::string& bytes) {
+Status write_copy(env::Disk& disk, const FileCopyNames& copy, const std::string& bytes) {
   {
     Result<std::unique_ptr<env::File>> file = disk.open(copy.name_new, env::OpenMode::kCreate);
     RETURN_IF_ERROR(file);
@@ -127,7 +128,7 @@ Result<std::optional<Identity>> load_identity(env::Disk& disk) {
   Status damage;
   std::string good;
   bool stale = false;  // a copy is missing, damaged, or older than the first good one
-  for (const Copy& copy : kCopies) {
+  for (const FileCopyNames& copy : kCopies) {
     auto bytes = wal::read_persistently([&] { return read_copy(disk, copy); });
     if (bytes.status().reason() == Reason::kOutOfDescriptors) {
       return bytes.status();
@@ -171,7 +172,7 @@ Result<std::optional<Identity>> load_identity(env::Disk& disk) {
 
 Status store_identity(env::Disk& disk, const Identity& identity) {
   const std::string bytes = encode(identity);
-  for (const Copy& copy : kCopies) {
+  for (const FileCopyNames& copy : kCopies) {
     RETURN_IF_ERROR(write_copy(disk, copy, bytes));
   }
   return Status::success();
@@ -238,12 +239,12 @@ Status Storage::open_identity() {
 
 // The snapshots are opened first. The recovery of a damaged log depends on the group's membership,
 // which may be stored only in a snapshot.
-Result<wal::Wal::Opened> Storage::open_log(env::Clock& clock, const wal::Options& options) {
+Result<wal::Wal::OpenResult> Storage::open_log(env::Clock& clock, const wal::Options& options) {
   Result<std::unique_ptr<wal::SnapshotStore>> store =
       wal::SnapshotStore::open(disk_, context_.options.snapshot_directory);
   RETURN_IF_ERROR(store);
   snapshots_ = std::move(*store);
-  Result<wal::Wal::Opened> opened = wal::Wal::open(disk_, clock, context_.timer, options);
+  Result<wal::Wal::OpenResult> opened = wal::Wal::open(disk_, clock, context_.timer, options);
   RETURN_IF_ERROR(opened);
   wal_ = std::move(opened->wal);
   retention_ = std::make_unique<LogRetention>(*wal_, context_.options.awaits_log_readers);

@@ -128,7 +128,8 @@ class Storage {
   // the previous process has saved.
   [[nodiscard]] Status open_identity();
   // Opens the snapshots and then the log, and returns what it found in the log.
-  [[nodiscard]] Result<wal::Wal::Opened> open_log(env::Clock& clock, const wal::Options& options);
+  [[nodiscard]] Result<wal::Wal::OpenResult> open_log(env::Clock& clock,
+                                                      const wal::Options& options);
 
   // These setters rewrite the identity file if the value changes. identity() shows the new value
   // only after the file is durable.

@@ -58,7 +58,8 @@ void demand(lua_State* lua, bool holds, std::string_view error) {
 
 void push_reply(lua_State* lua, std::string_view& bytes, int protocol);
 
-void push_aggregate(lua_State* lua, const Part& part, std::string_view& bytes, int protocol) {
+void push_aggregate(lua_State* lua, const ReplyElement& part, std::string_view& bytes,
+                    int protocol) {
   luaL_checkstack(lua, 6, "reply");
   lua_createtable(lua, part.kind == '*' ? static_cast<int>(part.number) : 0, 0);
   for (int at = 1; at <= part.number; ++at) {
@@ -80,7 +81,7 @@ void push_aggregate(lua_State* lua, const Part& part, std::string_view& bytes, i
 }
 
 void push_reply(lua_State* lua, std::string_view& bytes, int protocol) {
-  Part part;
+  ReplyElement part;
   demand(lua, take_part(bytes, part), "ERR the reply of a command is incomplete");
   Sandbox::of(lua).work_for(part.text.size());
   switch (part.kind) {
@@ -158,7 +159,7 @@ class ResultWriter {
     } else if (push_field(lua_, table, "ok") == LUA_TSTRING) {
       reply_.simple(line().data());
     } else if (push_field(lua_, table, "double") == LUA_TNUMBER) {
-      reply_.number(Digits(lua_tonumber(lua_, -1), 17).view());
+      reply_.number(FormattedNumber(lua_tonumber(lua_, -1), 17).view());
     } else if (push_field(lua_, table, "big_number") == LUA_TSTRING) {
       if (is_resp3) {
         reply_.simple(line());
@@ -223,7 +224,7 @@ class ResultWriter {
 
   lua_State* lua_;
   Sandbox& sandbox_;
-  Job& job_;
+  ScriptJob& job_;
   Reply& reply_;
   const size_t begin_ = reply_.out().size();
 };
@@ -231,7 +232,7 @@ class ResultWriter {
 // ---- commands -----------------------------------------------------------------------------------
 
 // Copies the Lua arguments into job.words. Returns an error text, or an empty string.
-std::string_view take_words(lua_State* lua, Job& job) {
+std::string_view take_words(lua_State* lua, ScriptJob& job) {
   demand(lua, !job.is_loading,
          "ERR redis.call/pcall can only be called inside a script invocation");
   job.words.clear();
@@ -239,7 +240,7 @@ std::string_view take_words(lua_State* lua, Job& job) {
   size_t bytes = 0;
   for (int at = 1, count = lua_gettop(lua); at <= count; ++at) {
     if (lua_type(lua, at) == LUA_TNUMBER) {
-      push_text(lua, Digits(lua_tonumber(lua, at), 17).view());
+      push_text(lua, FormattedNumber(lua_tonumber(lua, at), 17).view());
       lua_replace(lua, at);
     } else if (lua_type(lua, at) != LUA_TSTRING) {
       return "ERR Lua redis lib command arguments must be strings or integers";
@@ -256,7 +257,7 @@ std::string_view take_words(lua_State* lua, Job& job) {
   return "";
 }
 
-std::string_view command_error(const Job& job) {
+std::string_view command_error(const ScriptJob& job) {
   static constexpr char kNotAllowed[] = "ERR This Redis command is not allowed from script";
   std::string error;
   const Command* const command = find_command(job.words, error);
@@ -282,7 +283,7 @@ std::string_view command_error(const Job& job) {
 template <bool kRaises>
 int call_command(lua_State* lua) {
   Sandbox& sandbox = Sandbox::of(lua);
-  Job& job = sandbox.job();
+  ScriptJob& job = sandbox.job();
   // The script has caught a limit error, so it will be undone. Stop it now: a command that is over
   // budget fails before it yields, so a loop of them would block the event loop.
   if (!job.call.session.limit.ok()) {
@@ -312,7 +313,7 @@ int call_command(lua_State* lua) {
   return 1;
 }
 
-bool has_rights(const Job& job) {
+bool has_rights(const ScriptJob& job) {
   std::string error;
   const Command* const command = find_command(job.words, error);
   KeyUses uses;
@@ -330,7 +331,7 @@ bool has_rights(const Job& job) {
 }
 
 int check_rights(lua_State* lua) {
-  Job& job = Sandbox::of(lua).job();
+  ScriptJob& job = Sandbox::of(lua).job();
   const std::string_view error = take_words(lua, job);
   demand(lua, error.empty(), error);
   demand(lua, find_command(job.words[0]) != nullptr,
@@ -399,15 +400,15 @@ int push_constant(lua_State* lua) {
 // ---- registering functions ----------------------------------------------------------------------
 
 // The stack slots of the arguments of register_function().
-enum Argument : int { kName = 1, kCallback, kDescription, kFlags };
+enum ArgumentSlot : int { kName = 1, kCallback, kDescription, kFlags };
 
 void spread_named_arguments(lua_State* lua) {
-  struct Named {
+  struct NamedArgument {
     std::string_view name;
     int type;
     std::string_view error;
   };
-  static constexpr Named kNamed[] = {
+  static constexpr NamedArgument kNamed[] = {
       {"function_name", LUA_TSTRING,
        "ERR function_name argument given to redis.register_function must be a string"},
       {"callback", LUA_TFUNCTION,
@@ -427,8 +428,8 @@ void spread_named_arguments(lua_State* lua) {
     demand(lua, lua_isstring(lua, -2) != 0,
            "ERR named argument key given to redis.register_function is not a string");
     const std::string_view key = text_at(lua, -2);
-    const Named* const named =
-        std::ranges::find_if(kNamed, [&](const Named& each) { return is_word(key, each.name); });
+    const NamedArgument* const named = std::ranges::find_if(
+        kNamed, [&](const NamedArgument& each) { return is_word(key, each.name); });
     demand(lua, named != std::end(kNamed), "ERR unknown argument given to redis.register_function");
     demand(lua, named->type == (lua_isstring(lua, -1) != 0 ? LUA_TSTRING : lua_type(lua, -1)),
            named->error);
@@ -455,7 +456,7 @@ uint8_t read_flags(lua_State* lua) {
 }
 
 int register_function(lua_State* lua) {
-  Job& job = Sandbox::of(lua).job();
+  ScriptJob& job = Sandbox::of(lua).job();
   demand(lua, job.is_loading,
          "ERR redis.register_function can only be called on FUNCTION LOAD command");
   demand(lua, lua_gettop(lua) == 1 || lua_gettop(lua) == 2,

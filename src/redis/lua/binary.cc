@@ -12,7 +12,7 @@ namespace {
 
 // Appends an integer of `size` bytes. Lua's struct library allows sizes above 8; the extra bytes
 // are written as zeros, and ignored on reading.
-void add_integer(Text& text, uint64_t number, size_t size, bool is_big_endian = true) {
+void add_integer(StringBuilder& text, uint64_t number, size_t size, bool is_big_endian = true) {
   for (size_t at = 0; at < size; ++at) {
     const size_t place = is_big_endian ? size - 1 - at : at;
     text.add(static_cast<char>(place < 8 ? number >> (8 * place) : 0));
@@ -55,7 +55,7 @@ constexpr int kPackedDepthMax = 16;
 // Writes a MessagePack type code, followed by `number` in the smallest width that fits. `code` is
 // the type code for a width of `size` bytes. Each increment of the code doubles the width: for
 // example, 0xcc is uint8 and 0xcd is uint16.
-void pack_head(Text& text, uint64_t number, int code, size_t size) {
+void pack_head(StringBuilder& text, uint64_t number, int code, size_t size) {
   for (; size < 8 && number >> (8 * size) != 0; size *= 2) {
     ++code;
   }
@@ -63,7 +63,7 @@ void pack_head(Text& text, uint64_t number, int code, size_t size) {
   add_integer(text, number, size);
 }
 
-void pack_number(Text& text, double number) {
+void pack_number(StringBuilder& text, double number) {
   const int64_t whole = whole_of(number);
   if (static_cast<double>(whole) != number) {
     const size_t size = fraction_of(bits_of(number, 4), 4) == number ? 4 : 8;
@@ -86,9 +86,9 @@ void pack_number(Text& text, double number) {
   }
 }
 
-void pack_value(lua_State* lua, Text& text, int depth);
+void pack_value(lua_State* lua, StringBuilder& text, int depth);
 
-void pack_table(lua_State* lua, Text& text, int depth) {
+void pack_table(lua_State* lua, StringBuilder& text, int depth) {
   luaL_checkstack(lua, 6, "in function pack");
   int count = 0;
   double length = 0;
@@ -119,7 +119,7 @@ void pack_table(lua_State* lua, Text& text, int depth) {
 }
 
 // Appends the value on top of the Lua stack as MessagePack, and pops it.
-void pack_value(lua_State* lua, Text& text, int depth) {
+void pack_value(lua_State* lua, StringBuilder& text, int depth) {
   const int type = lua_type(lua, -1);
   if (type == LUA_TSTRING) {
     const std::string_view bytes = text_at(lua, -1);
@@ -142,7 +142,7 @@ void pack_value(lua_State* lua, Text& text, int depth) {
 int pack_messages(lua_State* lua) {
   const int count = lua_gettop(lua);
   luaL_argcheck(lua, count > 0, 0, "MessagePack pack needs input.");
-  Text text(lua);
+  StringBuilder text(lua);
   for (int at = 1; at <= count; ++at) {
     lua_pushvalue(lua, at);
     pack_value(lua, text, 0);
@@ -239,9 +239,9 @@ int unpack_messages(lua_State* lua, int64_t limit, int64_t offset) {
 
 // Parses the format string of the Lua library struct, such as ">I2s", item by item. The string is
 // the Lua function's first argument.
-class Format {
+class StructFormat {
  public:
-  explicit Format(lua_State* lua) : lua_(lua), at_(luaL_checkstring(lua, 1)) {}
+  explicit StructFormat(lua_State* lua) : lua_(lua), at_(luaL_checkstring(lua, 1)) {}
 
   // Advances to the next format item that occupies bytes, past options such as ">". `offset` is the
   // end of the previous item in the packed data.
@@ -306,9 +306,9 @@ class Format {
 };
 
 int pack_struct(lua_State* lua) {
-  Format format(lua);
-  lua_pushnil(lua);  // so that a missing argument reads as nil, not as the Text's slot
-  Text text(lua);
+  StructFormat format(lua);
+  lua_pushnil(lua);  // so that a missing argument reads as nil, not as the StringBuilder's slot
+  StringBuilder text(lua);
   for (int at = 2; format.next(text.size());) {
     add_integer(text, 0, format.padding);
     if (format.letter == 'x') {
@@ -338,7 +338,7 @@ int pack_struct(lua_State* lua) {
 }
 
 int unpack_struct(lua_State* lua) {
-  Format format(lua);
+  StructFormat format(lua);
   const std::string_view bytes = check_text(lua, 2);
   auto at = static_cast<size_t>(luaL_optinteger(lua, 3, 1));
   luaL_argcheck(lua, at-- > 0, 3, "offset must be 1 or greater");
@@ -382,7 +382,7 @@ int unpack_struct(lua_State* lua) {
 
 int size_of_struct(lua_State* lua) {
   size_t size = 0;
-  for (Format format(lua); format.next(size); size += format.padding + format.size) {
+  for (StructFormat format(lua); format.next(size); size += format.padding + format.size) {
     luaL_argcheck(
         lua, !format.is_text() || format.size > 0, 1,
         format.letter == 's' ? "option 's' has no fixed size" : "option 'c0' has no fixed size");

@@ -196,7 +196,7 @@ int count_garbage(lua_State* lua) {
 int repeat_text(lua_State* lua) {
   const std::string_view piece = check_text(lua, 1);
   int64_t count = whole_of(std::min(luaL_checknumber(lua, 2), 0x1p62));
-  Text text(lua);
+  StringBuilder text(lua);
   for (; count > 0 && !piece.empty(); --count) {
     text.add(piece);
   }
@@ -212,7 +212,7 @@ int join_elements(lua_State* lua) {
   const int64_t length = length_of_first(lua);
   const int64_t first = luaL_optint(lua, 3, 1);
   const int64_t last = lua_isnoneornil(lua, 4) ? length : luaL_checkint(lua, 4);
-  Text text(lua);
+  StringBuilder text(lua);
   for (int64_t at = first; at <= last; ++at) {
     lua_rawgeti(lua, 1, static_cast<int>(at));
     if (lua_isstring(lua, -1) == 0) {

@@ -1,5 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Job: the state of one command while it runs in a sandbox. Also declares the sandbox's libraries.
+// ScriptJob: the state of one command while it runs in a sandbox. Also declares the sandbox's
+// libraries.
 #pragma once
 
 #include <array>
@@ -23,7 +24,7 @@ enum JsonSetting : size_t {
   kDecodesInvalid,
 };
 
-struct Job {
+struct ScriptJob {
   Call& call;
   const Interpreter::Invocation& invocation;
 

@@ -19,7 +19,7 @@ constexpr std::string_view kEscapes = "\"\\/bfnrt";
 
 class JsonWriter {
  public:
-  JsonWriter(lua_State* lua, Text& text)
+  JsonWriter(lua_State* lua, StringBuilder& text)
       : lua_(lua), text_(text), settings_(Sandbox::of(lua).job().json) {}
 
   // Writes the value on top of the Lua stack as JSON, and pops it.
@@ -70,7 +70,7 @@ class JsonWriter {
 
   void write_number(double number) {
     if (std::isfinite(number) || settings_[kEncodesInvalid] == 1) {
-      text_.add(std::isnan(number) ? "nan" : Digits(number, settings_[kPrecision]).view());
+      text_.add(std::isnan(number) ? "nan" : FormattedNumber(number, settings_[kPrecision]).view());
     } else if (settings_[kEncodesInvalid] == 0) {
       refuse(LUA_TNUMBER, "must not be NaN or Inf");
     } else {
@@ -136,8 +136,8 @@ class JsonWriter {
   }
 
   lua_State* lua_;
-  Text& text_;
-  const decltype(Job::json)& settings_;
+  StringBuilder& text_;
+  const decltype(ScriptJob::json)& settings_;
 };
 
 // Parses JSON into Lua values. The input is a C string, so it ends at its first zero byte.
@@ -243,7 +243,7 @@ class JsonReader {
   }
 
   void read_string() {
-    Text text(lua_);
+    StringBuilder text(lua_);
     for (++at_;;) {
       const size_t plain = std::strcspn(at_, "\"\\");
       text.add({std::exchange(at_, at_ + plain), plain});
@@ -273,7 +273,7 @@ class JsonReader {
     return -1;
   }
 
-  bool read_unicode(Text& text) {
+  bool read_unicode(StringBuilder& text) {
     int code = code_unit(at_);
     if (code >= 0xd800 && code < 0xe000) {
       const int low = code_unit(at_ + 6);
@@ -314,7 +314,7 @@ class JsonReader {
 
 int encode_json(lua_State* lua) {
   luaL_argcheck(lua, lua_gettop(lua) == 1, 1, "expected 1 argument");
-  Text text(lua);
+  StringBuilder text(lua);
   lua_pushvalue(lua, 1);
   JsonWriter(lua, text).write(0);
   text.finish();

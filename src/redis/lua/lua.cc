@@ -66,7 +66,7 @@ int push_script(lua_State* lua) {
 // cached in the Lua registry under the hash of the library's source.
 int load_library(lua_State* lua) {
   Sandbox& sandbox = Sandbox::of(lua);
-  Job& job = sandbox.job();
+  ScriptJob& job = sandbox.job();
   lua_pushcfunction(lua, describe_error);
   if (!sandbox.compile(lua, job.invocation.source.code, "@user_function")) {
     raise_with(lua, "ERR Error compiling function: ");
@@ -105,7 +105,7 @@ void push_words(lua_State* lua, Arguments words) {
 }
 
 int run_job(lua_State* lua) {
-  Job& job = Sandbox::of(lua).job();
+  ScriptJob& job = Sandbox::of(lua).job();
   const Interpreter::Invocation& invocation = job.invocation;
   const bool is_script = invocation.function.empty();
   lua_pushcfunction(lua, describe_error);
@@ -160,9 +160,9 @@ class Lua final : public Interpreter {
   };
 
   std::vector<Function> perform(Call& call, const Invocation& invocation, lua_CFunction body) {
-    Job job{.call = call,
-            .invocation = invocation,
-            .random = mix64(call.random() + static_cast<uint64_t>(call.now().micros()))};
+    ScriptJob job{.call = call,
+                  .invocation = invocation,
+                  .random = mix64(call.random() + static_cast<uint64_t>(call.now().micros()))};
     sandbox_of(call.session).enter(job, body);
     return std::move(job.functions);
   }

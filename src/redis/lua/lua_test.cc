@@ -10,9 +10,9 @@ struct Example {
   std::string_view reply;  // the reply, or a part of the error message
 };
 
-void check(Rig& rig, const std::vector<Example>& examples) {
+void check(Harness& rig, const std::vector<Example>& examples) {
   for (const auto& [script, expected] : examples) {
-    const std::string reply = Rig::shown(rig.run({"eval", script, "1", "key", "argument"}));
+    const std::string reply = Harness::shown(rig.run({"eval", script, "1", "key", "argument"}));
     if (expected.starts_with('-')) {
       EXPECT_TRUE(reply.starts_with('-') && reply.find(expected.substr(1)) != reply.npos)
           << script << "\n"
@@ -24,7 +24,7 @@ void check(Rig& rig, const std::vector<Example>& examples) {
 }
 
 void check(const std::vector<Example>& examples) {
-  Rig rig;
+  Harness rig;
   check(rig, examples);
 }
 
@@ -59,7 +59,7 @@ TEST(lua, a_table_with_thousands_of_colliding_keys_is_refused) {
 }
 
 TEST(lua, resp3_has_more_types) {
-  Rig rig;
+  Harness rig;
   rig.is_resp3 = true;
   check(rig, {{"return {{double=1.5}, {map={a=1}}, {set={b=1}}, {big_number='1\\n2'}, true, false}",
                "*6 ,1.5 %1 a :1 ~1 b (1 2 :1 _"},
@@ -126,7 +126,7 @@ TEST(lua, binary_formats_match_cmsgpack_and_struct) {
 }
 
 TEST(sandbox, a_script_cannot_escape_the_sandbox) {
-  Rig rig;
+  Harness rig;
   for (const char* name : {"package", "require", "io", "debug", "load", "loadfile", "dofile",
                            "print", "module", "newproxy", "setfenv", "getfenv"}) {
     check(rig, {{std::string("return ") + name, "-nonexistent global variable"}});
@@ -144,7 +144,7 @@ TEST(sandbox, a_script_cannot_escape_the_sandbox) {
 }
 
 TEST(sandbox, a_script_cannot_change_what_the_next_one_sees) {
-  Rig rig;
+  Harness rig;
   for (const char* script :
        {"a = 1", "redis = 1", "redis.call = 1", "rawset(_G, 'a', 1)", "rawset(string, 'rep', 1)",
         "table.insert(cjson, 1)", "setmetatable(_G, nil)", "getmetatable(_G).__index = {}",
@@ -155,7 +155,7 @@ TEST(sandbox, a_script_cannot_change_what_the_next_one_sees) {
 }
 
 TEST(sandbox, known_overflows_are_errors) {
-  EXPECT_TRUE(Rig()
+  EXPECT_TRUE(Harness()
                   .run({"eval", "local t = {} t[1] = t return t", "0"})
                   .ends_with("*1\r\n-ERR reached lua stack limit\r\n"));
   check({{"return unpack({}, -2^31, 2^31 - 1)", "-too many results to unpack"},
@@ -179,7 +179,7 @@ TEST(sandbox, known_overflows_are_errors) {
 }
 
 TEST(sandbox, every_long_running_operation_can_be_killed_and_is_undone) {
-  Rig rig;
+  Harness rig;
   StepLimit step_limit;
   rig.yielder = &step_limit;
   const std::string tree = "local t = {} for i = 1, 15 do t = {t, t, t, t, t, t} end ";
@@ -204,7 +204,7 @@ TEST(sandbox, every_long_running_operation_can_be_killed_and_is_undone) {
 }
 
 TEST(sandbox, memory_is_limited_but_garbage_does_not_count) {
-  Rig rig;
+  Harness rig;
   const std::string large = "redis.call('set', 'a', 1) local s = ('a'):rep(1e3):rep(4e3) ";
   check(rig, {{large + "while true do pcall(function() s = s .. s end) end", "-OOM"},
               {large + "return {s, s, s, s}", "-TOOLARGE"},
@@ -215,7 +215,7 @@ TEST(sandbox, memory_is_limited_but_garbage_does_not_count) {
 }
 
 TEST(sandbox, users_share_no_values_and_keep_their_rights) {
-  Rig rig;
+  Harness rig;
   rig.run({"function", "load",
            "#!lua name=a\nlocal n = 0 redis.register_function('f', function() n = n + 1 return n "
            "end)"});

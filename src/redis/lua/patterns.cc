@@ -332,7 +332,8 @@ int each_match(lua_State* lua) {
   return 1;
 }
 
-void add_template(lua_State* lua, const Matcher& matcher, std::string_view whole, Text& text) {
+void add_template(lua_State* lua, const Matcher& matcher, std::string_view whole,
+                  StringBuilder& text) {
   const std::string_view given = text_at(lua, 3);
   for (size_t at = 0; at < given.size(); ++at) {
     const bool is_escaped = given[at] == '%';
@@ -349,7 +350,8 @@ void add_template(lua_State* lua, const Matcher& matcher, std::string_view whole
   }
 }
 
-void add_replacement(lua_State* lua, const Matcher& matcher, std::string_view whole, Text& text) {
+void add_replacement(lua_State* lua, const Matcher& matcher, std::string_view whole,
+                     StringBuilder& text) {
   if (lua_isstring(lua, 3) != 0) {
     return add_template(lua, matcher, whole, text);
   }
@@ -375,7 +377,7 @@ int substitute(lua_State* lua) {
                 "string/function/table expected");
   const bool is_anchored = *pattern == '^';
   Matcher matcher(lua, subject);
-  Text text(lua);
+  StringBuilder text(lua);
   int count = 0;
   size_t copied = 0;
   for (size_t from = 0; count < (is_anchored ? std::min(max, 1) : max) &&

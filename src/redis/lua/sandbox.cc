@@ -96,7 +96,7 @@ extern "C" [[gnu::used]] int __wrap_strcoll(const char* left, const char* right)
   return order;
 }
 
-void Sandbox::enter(Job& job, lua_CFunction body) {
+void Sandbox::enter(ScriptJob& job, lua_CFunction body) {
   const EnteredSandbox entered(*this, __builtin_frame_address(0));
   job_ = &job;
   collect_at_ = bytes_ + kHeapBytesMax / 4;
@@ -215,7 +215,7 @@ void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) 
     // heap is large. Make it run at the next instruction.
     lua_sethook(self.state_, hook, kHookMask, 1);
   }
-  Block* block = old == nullptr ? nullptr : static_cast<Block*>(old) - 1;
+  AllocationHeader* block = old == nullptr ? nullptr : static_cast<AllocationHeader*>(old) - 1;
   if (block != nullptr) {
     block->previous->next = block->next;
     block->next->previous = block->previous;
@@ -224,7 +224,7 @@ void* Sandbox::allocate(void* sandbox, void* old, size_t old_size, size_t size) 
     std::free(block);
     return nullptr;
   }
-  block = static_cast<Block*>(std::realloc(block, sizeof(Block) + size));
+  block = static_cast<AllocationHeader*>(std::realloc(block, sizeof(AllocationHeader) + size));
   ASSERT(block != nullptr, "the process is out of memory");
   *block = {&self.blocks_, self.blocks_.next};
   block->previous->next = block->next->previous = block;
@@ -274,14 +274,14 @@ void Sandbox::prepare_coroutine(lua_State* lua) {
 // source with a space rules it out. The source is passed to Lua in small pieces so that we can
 // yield in between, because compiling some programs takes quadratic time.
 bool Sandbox::compile(lua_State* lua, std::string_view code, const char* name) {
-  struct Pieces {
+  struct ChunkReader {
     std::string_view next;
     std::string_view rest;
   } pieces = {" ", code};
   const lua_Reader read = [](lua_State* reader, void* data, size_t* size) {
     constexpr size_t kPieceBytes = 128;
     of(reader).work(kTicksPerYield / 4);
-    auto& [next, rest] = *static_cast<Pieces*>(data);
+    auto& [next, rest] = *static_cast<ChunkReader*>(data);
     const std::string_view piece = std::exchange(next, rest.substr(0, kPieceBytes));
     rest.remove_prefix(next.size());
     *size = piece.size();
@@ -294,7 +294,7 @@ bool Sandbox::compile(lua_State* lua, std::string_view code, const char* name) {
   return status == 0;
 }
 
-void Text::add(std::string_view bytes) {
+void StringBuilder::add(std::string_view bytes) {
   sandbox_.work(1 + bytes.size() / 16);
   if (bytes.size() > room_.size() - size_) {
     const size_t room = std::max(size_ + bytes.size(), room_.size() * 2);
@@ -307,7 +307,7 @@ void Text::add(std::string_view bytes) {
   size_ += bytes.size();
 }
 
-void Text::finish() {
+void StringBuilder::finish() {
   lua_settop(lua_, slot_);
   lua_pushlstring(lua_, room_.data(), size_);
   lua_replace(lua_, slot_);
@@ -331,7 +331,7 @@ int push_field(lua_State* lua, int at, std::string_view name) {
   return lua_type(lua, -1);
 }
 
-Digits::Digits(double number, int precision) {
+FormattedNumber::FormattedNumber(double number, int precision) {
   const int64_t whole = whole_of(number);
   const bool is_short = precision >= 14 && whole != 0 && number > -1e14 && number < 1e14 &&
                         static_cast<double>(whole) == number;

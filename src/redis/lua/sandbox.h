@@ -3,7 +3,8 @@
 //
 // Lua errors and abandon() unwind with longjmp, and any call of the Lua API or of work() may
 // trigger them. So no object with a destructor may be alive on the stack across such a call, and no
-// exception may be thrown inside enter(). Buffers must be members of an outer object, such as Job.
+// exception may be thrown inside enter(). Buffers must be members of an outer object, such as
+// ScriptJob.
 #pragma once
 
 #include <csetjmp>
@@ -22,7 +23,7 @@ namespace quorate::redis::lua {
 inline constexpr int kNestingMax = 1000;
 inline constexpr size_t kHeapBytesMax = 64 * 1024 * 1024;
 
-struct Job;
+struct ScriptJob;
 
 class Sandbox {
  public:
@@ -38,7 +39,7 @@ class Sandbox {
 
   // Calls `body` with an empty Lua stack, and first creates the Lua state if there is none. If
   // `body` raises a Lua error, the Redis command fails with the text of that error.
-  void enter(Job& job, lua_CFunction body);
+  void enter(ScriptJob& job, lua_CFunction body);
   // Aborts the script: jumps back to enter(), bypassing any pcall, and frees the Lua state.
   // `outcome` becomes the outcome of the Redis command. To make the command reply with an error,
   // pass kDone and the message as `error`.
@@ -59,14 +60,14 @@ class Sandbox {
   // hook of `lua` run at every instruction. Call it before a script creates a coroutine.
   static void prepare_coroutine(lua_State* lua);
 
-  [[nodiscard]] Job& job() const { return *job_; }
+  [[nodiscard]] ScriptJob& job() const { return *job_; }
   [[nodiscard]] size_t bytes() const { return bytes_; }
 
  private:
   static constexpr size_t kTicksPerYield = 4096;
-  struct Block {
-    Block* previous;
-    Block* next;
+  struct AllocationHeader {
+    AllocationHeader* previous;
+    AllocationHeader* next;
   };
 
   static void* allocate(void* sandbox, void* old, size_t old_size, size_t size);
@@ -80,7 +81,7 @@ class Sandbox {
   void clear(state::Yielder* yielder);
 
   lua_State* state_ = nullptr;
-  Block blocks_ = {&blocks_, &blocks_};  // a circular list of all allocations
+  AllocationHeader blocks_ = {&blocks_, &blocks_};  // a circular list of all allocations
   size_t bytes_ = 0;
   size_t largest_ = 0;  // the largest block that the state has ever allocated
   size_t collect_at_ = 0;
@@ -88,24 +89,24 @@ class Sandbox {
   // inspects these allocations, which have the size of the hash part of a large table.
   std::vector<std::string_view> hash_parts_;
 
-  Job* job_ = nullptr;
+  ScriptJob* job_ = nullptr;
   size_t ticks_ = 0;
   std::jmp_buf exit_ = {};
   Outcome outcome_ = Outcome::kDone;
   const char* error_ = nullptr;
 };
 
-// Text: builds a string on the Lua heap. Its buffer occupies one slot of the Lua stack, and growing
+// Builds a string on the Lua heap. Its buffer occupies one slot of the Lua stack, and growing
 // the buffer briefly needs a second slot. Unlike with luaL_Buffer, the caller may push other values
 // while the string is being built.
-class Text {
+class StringBuilder {
  public:
-  explicit Text(lua_State* lua) : lua_(lua), sandbox_(Sandbox::of(lua)) {
+  explicit StringBuilder(lua_State* lua) : lua_(lua), sandbox_(Sandbox::of(lua)) {
     lua_pushnil(lua);
     slot_ = lua_gettop(lua);
   }
-  Text(const Text&) = delete;
-  Text& operator=(const Text&) = delete;
+  StringBuilder(const StringBuilder&) = delete;
+  StringBuilder& operator=(const StringBuilder&) = delete;
 
   void add(std::string_view bytes);
   void add(char byte) { add({&byte, 1}); }
@@ -140,9 +141,9 @@ int push_field(lua_State* lua, int at, std::string_view name);
   return INT64_MIN;
 }
 // Formats a number like printf's "%.*g", without allocating memory.
-class Digits {
+class FormattedNumber {
  public:
-  Digits(double number, int precision);
+  FormattedNumber(double number, int precision);
   [[nodiscard]] std::string_view view() const { return {text_, size_}; }
 
  private:

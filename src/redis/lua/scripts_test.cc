@@ -5,8 +5,8 @@
 namespace quorate::redis {
 namespace {
 
-std::string ask(Rig& rig, const std::vector<std::string>& words) {
-  return Rig::shown(rig.run(words));
+std::string ask(Harness& rig, const std::vector<std::string>& words) {
+  return Harness::shown(rig.run(words));
 }
 
 std::string library(const std::string& name, const std::string& function, const std::string& body) {
@@ -17,7 +17,7 @@ std::string library(const std::string& name, const std::string& function, const 
 const std::string kHashOfOne = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db";
 
 TEST(scripts, the_replicated_state_decides_whether_a_script_exists) {
-  Rig rig;
+  Harness rig;
   EXPECT_EQ(ask(rig, {"eval", "return 1", "0"}), ":1");
   EXPECT_EQ(rig("evalsha " + upper_case(kHashOfOne) + " 0"), ":1");
   EXPECT_EQ(rig("script exists a " + kHashOfOne), "*2 :0 :1");
@@ -31,7 +31,7 @@ TEST(scripts, the_replicated_state_decides_whether_a_script_exists) {
 }
 
 TEST(scripts, script_exists_reports_only_scripts_that_were_loaded_into_all_partitions) {
-  Rig rig;
+  Harness rig;
   rig.access.end_slot = kSlots / 2;
   rig.run({"eval", "return 1", "0"});
   EXPECT_EQ(rig("script exists " + kHashOfOne), "*1 :0");
@@ -40,7 +40,7 @@ TEST(scripts, script_exists_reports_only_scripts_that_were_loaded_into_all_parti
 }
 
 TEST(scripts, the_oldest_scripts_cached_by_eval_are_evicted_first) {
-  Rig rig;
+  Harness rig;
   rig.checks_invariants = false;
   const std::string source(7'000'000, ' ');
   const auto put = [&](char digit, const char* kind) {
@@ -57,7 +57,7 @@ TEST(scripts, the_oldest_scripts_cached_by_eval_are_evicted_first) {
 }
 
 TEST(scripts, a_script_error_keeps_earlier_writes_but_not_the_selected_database) {
-  Rig rig;
+  Harness rig;
   EXPECT_TRUE(ask(rig, {"eval", "redis.call('select', 1) redis.call('set', 'a', 1) error()", "0"})
                   .starts_with("-ERR nil script"));
   EXPECT_EQ(rig("get a"), "_");
@@ -66,7 +66,7 @@ TEST(scripts, a_script_error_keeps_earlier_writes_but_not_the_selected_database)
 }
 
 TEST(scripts, script_flags_and_read_only_commands_forbid_writes) {
-  Rig rig;
+  Harness rig;
   const std::string write = "return redis.pcall('set', 'a', 1)";
   const std::string refused = "-ERR Write commands are not allowed from read-only scripts.";
   EXPECT_EQ(ask(rig, {"eval_ro", write, "0"}), refused);
@@ -79,7 +79,7 @@ TEST(scripts, script_flags_and_read_only_commands_forbid_writes) {
 }
 
 TEST(functions, a_library_is_replaced_as_a_whole_or_not_at_all) {
-  Rig rig;
+  Harness rig;
   EXPECT_EQ(ask(rig, {"function", "load", library("a", "f", "return {keys, args}")}), "a");
   EXPECT_EQ(ask(rig, {"function", "load", library("b", "g", "return 2")}), "b");
   EXPECT_EQ(ask(rig, {"function", "load", library("a", "h", "")}),
@@ -102,7 +102,7 @@ TEST(functions, a_library_is_replaced_as_a_whole_or_not_at_all) {
 }
 
 TEST(functions, a_library_can_only_register_while_it_loads) {
-  Rig rig;
+  Harness rig;
   const auto load = [&](const std::string& code) {
     return ask(rig, {"function", "load", "#!lua name=a\n" + code});
   };

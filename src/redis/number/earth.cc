@@ -20,7 +20,7 @@ constexpr double kRadiansPerDegree = std::numbers::pi / 180;
 
 // One axis (longitude or latitude) of the geohash grid. It ranges from -reach to +reach degrees,
 // and is divided into 2^level strips of equal width.
-struct Axis {
+struct GeohashAxis {
   double reach;
   int level;
 
@@ -47,20 +47,20 @@ struct Axis {
 };
 
 // The extent of an area on one axis, in degrees.
-struct Extent {
+struct DegreeRange {
   Score center;
   double half;
 
   // A search covers 3 x 3 cells of the geohash grid. Returns true if that is enough on this axis:
   // the extent fits into the row or column that contains `center`, plus one on each side.
-  [[nodiscard]] bool fits(Axis axis) const {
+  [[nodiscard]] bool fits(GeohashAxis axis) const {
     const uint32_t strip = axis.strip_of(center);
     return !(axis.end_of(axis.beside(strip, 1)) < center.value() + half ||
              axis.begin_of(axis.beside(strip, -1)) > center.value() - half);
   }
   // True if a search can skip the strip (grid row or column) next to the center's strip, because
   // this extent does not reach it. `way` selects the lower (-1) or the upper (1) neighbour.
-  [[nodiscard]] bool spares(Axis axis, int way) const {
+  [[nodiscard]] bool spares(GeohashAxis axis, int way) const {
     const uint32_t strip = axis.strip_of(center);
     return axis.level > 1 && ((way < 0 && axis.begin_of(strip) < center.value() - half) ||
                               (way > 0 && axis.end_of(strip) > center.value() + half));
@@ -83,15 +83,15 @@ uint32_t even_bits(uint64_t bits) {
   return even;
 }
 
-uint64_t finest_cell(Place place, double latitude_max) {
-  return interleaved(Axis{kLongitudeMax, kFinestLevel}.strip_of(place.longitude),
-                     Axis{latitude_max, kFinestLevel}.strip_of(place.latitude));
+uint64_t finest_cell(GeoPoint place, double latitude_max) {
+  return interleaved(GeohashAxis{kLongitudeMax, kFinestLevel}.strip_of(place.longitude),
+                     GeohashAxis{latitude_max, kFinestLevel}.strip_of(place.latitude));
 }
 
 double radians(Score degrees) { return degrees.value() * kRadiansPerDegree; }
 
 // The haversine formula.
-double meters_between(Place from, Place to) {
+double meters_between(GeoPoint from, GeoPoint to) {
   const double north = radians(to.latitude) - radians(from.latitude);
   const double east_sine = std::sin((radians(to.longitude) - radians(from.longitude)) / 2);
   if (east_sine == 0) {
@@ -121,19 +121,21 @@ int level_for(double meters, Score latitude) {
 
 }  // namespace
 
-Place Place::of(Score score) {
+GeoPoint GeoPoint::of(Score score) {
   const auto bits = static_cast<uint64_t>(score.whole().value_or(0));
-  return {Axis{kLongitudeMax, kFinestLevel}.middle_of(even_bits(bits >> 1)),
-          Axis{kLatitudeMax, kFinestLevel}.middle_of(even_bits(bits))};
+  return {GeohashAxis{kLongitudeMax, kFinestLevel}.middle_of(even_bits(bits >> 1)),
+          GeohashAxis{kLatitudeMax, kFinestLevel}.middle_of(even_bits(bits))};
 }
 
-bool Place::is_on_the_map() const {
+bool GeoPoint::is_on_the_map() const {
   return std::abs(longitude.value()) <= kLongitudeMax && std::abs(latitude.value()) <= kLatitudeMax;
 }
 
-Score Place::score() const { return Score(static_cast<double>(finest_cell(*this, kLatitudeMax))); }
+Score GeoPoint::score() const {
+  return Score(static_cast<double>(finest_cell(*this, kLatitudeMax)));
+}
 
-std::string Place::geohash() const {
+std::string GeoPoint::geohash() const {
   const uint64_t bits = finest_cell(*this, 90);
   std::string text;
   for (int shift = 2 * kFinestLevel - 5; shift >= 0; shift -= 5) {
@@ -142,26 +144,26 @@ std::string Place::geohash() const {
   return text + '0';
 }
 
-Score Place::distance_to(Place other, Score unit) const {
+Score GeoPoint::distance_to(GeoPoint other, Score unit) const {
   return Score(meters_between(*this, other) / unit.value());
 }
 
-std::vector<std::pair<Score, Score>> Area::cover() const {
+std::vector<std::pair<Score, Score>> GeoArea::cover() const {
   const double east = is_box ? width.value() / 2 : width.value();
   const double north = is_box ? height.value() / 2 : height.value();
-  const Extent tall{center.latitude, unit.value() * north / kRadiusMeters / kRadiansPerDegree};
+  const DegreeRange tall{center.latitude, unit.value() * north / kRadiusMeters / kRadiansPerDegree};
   // A degree of longitude gets shorter towards the poles. So compute the area's width in degrees at
   // the edge that is nearest to a pole.
   const double outer_latitude = (std::abs(center.latitude.value()) + tall.half) * kRadiansPerDegree;
-  const Extent wide{center.longitude, unit.value() * east / kRadiusMeters /
-                                          std::cos(outer_latitude) / kRadiansPerDegree};
+  const DegreeRange wide{center.longitude, unit.value() * east / kRadiusMeters /
+                                               std::cos(outer_latitude) / kRadiansPerDegree};
   const double radius = is_box ? std::sqrt(east * east + north * north) : east;
   int level = level_for(radius * unit.value(), center.latitude);
   if (level > 1 && !(wide.fits({kLongitudeMax, level}) && tall.fits({kLatitudeMax, level}))) {
     --level;
   }
-  const Axis columns{kLongitudeMax, level};
-  const Axis rows{kLatitudeMax, level};
+  const GeohashAxis columns{kLongitudeMax, level};
+  const GeohashAxis rows{kLatitudeMax, level};
   constexpr std::pair<int, int> kWays[] = {{0, 0}, {0, 1},  {0, -1}, {1, 0},  {-1, 0},
                                            {1, 1}, {-1, 1}, {1, -1}, {-1, -1}};
   std::vector<std::pair<Score, Score>> ranges;
@@ -179,9 +181,9 @@ std::vector<std::pair<Score, Score>> Area::cover() const {
   return ranges;
 }
 
-std::optional<Score> Area::distance_of(Place place) const {
+std::optional<Score> GeoArea::distance_of(GeoPoint place) const {
   const double meters = meters_between(center, place);
-  const Place corner{center.longitude, place.latitude};
+  const GeoPoint corner{center.longitude, place.latitude};
   const bool is_inside = is_box ? meters_between(corner, center) <= (height * unit).value() / 2 &&
                                       meters_between(place, corner) <= (width * unit).value() / 2
                                 : meters <= (width * unit).value();

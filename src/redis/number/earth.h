@@ -3,7 +3,7 @@
 // them.
 //
 // A position is stored as a geohash: a score that interleaves 26 bits of each coordinate. So each
-// cell of a coarser grid corresponds to one contiguous range of scores. Place::score() gives the
+// cell of a coarser grid corresponds to one contiguous range of scores. GeoPoint::score() gives the
 // same result on every machine. The other functions may differ between machines in the last bit.
 #pragma once
 
@@ -17,12 +17,12 @@
 
 namespace quorate::redis {
 
-struct Place {
+struct GeoPoint {
   Score longitude;  // in degrees
   Score latitude;
 
   // Decodes a score as a geohash, and returns the center of its grid cell. Accepts any score.
-  [[nodiscard]] static Place of(Score score);
+  [[nodiscard]] static GeoPoint of(Score score);
   // True if the coordinates are in the range that Redis accepts, which excludes the poles.
   [[nodiscard]] bool is_on_the_map() const;
   // REQUIRES: is_on_the_map().
@@ -31,12 +31,12 @@ struct Place {
   [[nodiscard]] std::string geohash() const;
   // Returns the distance in multiples of `unit`, which is a length in meters: 1000 gives
   // kilometers.
-  [[nodiscard]] Score distance_to(Place other, Score unit) const;
+  [[nodiscard]] Score distance_to(GeoPoint other, Score unit) const;
 };
 
 // The search area of a command such as GEOSEARCH: a circle or a box.
-struct Area {
-  Place center;
+struct GeoArea {
+  GeoPoint center;
   bool is_box = false;
   Score width;  // for a circle, width and height are both the radius
   Score height;
@@ -45,7 +45,7 @@ struct Area {
   // Returns half-open score ranges that cover the area, in the order in which Redis searches them.
   [[nodiscard]] std::vector<std::pair<Score, Score>> cover() const;
   // If the place is inside the area, returns its distance from the center in multiples of `unit`.
-  [[nodiscard]] std::optional<Score> distance_of(Place place) const;
+  [[nodiscard]] std::optional<Score> distance_of(GeoPoint place) const;
 };
 
 // Returns the length of the unit "m", "km", "ft" or "mi" in meters.

@@ -25,19 +25,19 @@ constexpr uint64_t kSourceBytes = 640;
 
 Score or_zero(Score score) { return score.is_number() ? score : Score(); }
 
-class Combination {
+class SetOperation {
  public:
   // Receives each member of the result with its score. Returns false to skip the remaining members.
-  using Emit = std::function<bool(Scored)>;
+  using Emit = std::function<bool(ScoredMember)>;
   enum Kind : uint8_t { kUnion, kIntersection, kDifference, kCardinality };
 
-  Combination(Call& call, Kind kind);
+  SetOperation(Call& call, Kind kind);
   void run();
 
  private:
   enum Aggregate : uint8_t { kSum, kLeast, kGreatest };
-  struct Source {
-    Rows members;
+  struct WeightedInput {
+    CollectionRows members;
     uint64_t count;
     Score weight = Score::of(1);
     // For a small set, the decoded rows that find() has not passed yet. Its Collection owns them.
@@ -76,13 +76,13 @@ class Combination {
   const Kind kind_;
   const bool stores_ = call_.command.may_change();
   std::deque<Collection> collections_;
-  std::vector<Source> sources_;
+  std::vector<WeightedInput> sources_;
   Aggregate aggregate_ = kSum;
   bool with_scores_ = false;
   uint64_t limit_ = 0;  // 0: none
 };
 
-Combination::Combination(Call& call, Kind kind) : call_(call), kind_(kind) {
+SetOperation::SetOperation(Call& call, Kind kind) : call_(call), kind_(kind) {
   const size_t keys_at = stores_ ? 3 : 2;
   const int64_t keys = call.integer(keys_at - 1);
   if (keys < 1) {
@@ -104,7 +104,7 @@ Combination::Combination(Call& call, Kind kind) : call_(call), kind_(kind) {
   // adds the scores of a union in this order, and the order affects floating-point rounding.
   if (kind != kDifference) {
     call.maybe_yield(sources_.size() * std::bit_width(sources_.size()));
-    std::ranges::stable_sort(sources_, [&call](const Source& a, const Source& b) {
+    std::ranges::stable_sort(sources_, [&call](const WeightedInput& a, const WeightedInput& b) {
       call.maybe_yield_prepaid(1);
       return a.count < b.count;
     });
@@ -112,10 +112,10 @@ Combination::Combination(Call& call, Kind kind) : call_(call), kind_(kind) {
 }
 
 // Returns the position of the next option.
-size_t Combination::read_option(size_t at) {
+size_t SetOperation::read_option(size_t at) {
   const bool has_weights = kind_ == kUnion || kind_ == kIntersection;
   if (has_weights && call_.is(at, "weights") && at + sources_.size() < call_.size()) {
-    for (Source& source : sources_) {
+    for (WeightedInput& source : sources_) {
       source.weight = score_at(call_, ++at, "ERR weight value is not a float");
     }
   } else if (has_weights && call_.is(at, "aggregate")) {
@@ -138,17 +138,17 @@ size_t Combination::read_option(size_t at) {
 }
 
 // A k-way merge. All sets store their members in the same order, so a union needs no hash table.
-void Combination::merge(const Emit& emit) const {
-  std::vector<Rows::Cursor> cursors;
+void SetOperation::merge(const Emit& emit) const {
+  std::vector<CollectionRows::Cursor> cursors;
   cursors.reserve(sources_.size());  // `heads` points into the cursors
   std::set<std::pair<std::string_view, size_t>> heads;
   const auto add_head = [&](size_t index) {
-    if (const Rows::Cursor& at = cursors[index]; at.valid()) {
+    if (const CollectionRows::Cursor& at = cursors[index]; at.valid()) {
       call_.maybe_yield(std::bit_width(heads.size() + 1) * (1 + at.name().size() / 256));
       heads.emplace(at.name(), index);
     }
   };
-  for (const Source& source : sources_) {
+  for (const WeightedInput& source : sources_) {
     cursors.push_back(source.members.first());
     add_head(cursors.size() - 1);
   }
@@ -156,7 +156,7 @@ void Combination::merge(const Emit& emit) const {
   std::string row;
   while (!heads.empty()) {
     const size_t index = heads.extract(heads.begin()).value().second;
-    Rows::Cursor& at = cursors[index];
+    CollectionRows::Cursor& at = cursors[index];
     row = at.name();
     const Score score = or_zero(sources_[index].weighted(at.value()));
     total = total.has_value() ? aggregated(*total, score) : score;
@@ -168,10 +168,11 @@ void Combination::merge(const Emit& emit) const {
   }
 }
 
-std::optional<std::string_view> Combination::Source::find(Call& call, std::string_view name) {
+std::optional<std::string_view> SetOperation::WeightedInput::find(Call& call,
+                                                                  std::string_view name) {
   if (unread.has_value()) {
     call.maybe_yield();
-  } else if (const Rows::Decoded small = members.decoded()) {
+  } else if (const CollectionRows::Decoded small = members.decoded()) {
     unread = small->rows();
   } else {
     return members.find(name);
@@ -188,7 +189,7 @@ std::optional<std::string_view> Combination::Source::find(Call& call, std::strin
 
 // Thousands of small sets do not fit into the CPU cache, but a lookup in one is charged only a
 // single step. So this loads the next row of a later set, and then the bytes that it points to.
-void Combination::prefetch_after(size_t source) const {
+void SetOperation::prefetch_after(size_t source) const {
   constexpr size_t kDistance = 8;
   const auto next_row = [this](size_t at) {
     const bool has_row =
@@ -201,8 +202,8 @@ void Combination::prefetch_after(size_t source) const {
   }
 }
 
-void Combination::filter(const Emit& emit) {
-  for (Rows::Cursor at = sources_.front().members.first(); at.valid(); at.next()) {
+void SetOperation::filter(const Emit& emit) {
+  for (CollectionRows::Cursor at = sources_.front().members.first(); at.valid(); at.next()) {
     Score total = or_zero(sources_.front().weighted(at.value()));
     bool stays = true;
     for (size_t other = 1; stays && other < sources_.size(); ++other) {
@@ -219,12 +220,12 @@ void Combination::filter(const Emit& emit) {
   }
 }
 
-void Combination::write_sorted() {
+void SetOperation::write_sorted() {
   // The map's key is the encoded score followed by the member, which gives the order of the reply.
   // The exact score is kept as the value, because the encoding turns -0 into 0.
   std::map<std::string, Score> sorted;
   size_t bytes = 0;
-  search([&](Scored scored) {
+  search([&](ScoredMember scored) {
     bytes += sorted.emplace(scored.row(), scored.score).first->first.size();
     Call::require(bytes <= limits::kRedisReplyBytesMax,
                   "TOOLARGE the response would be too large; store the result");
@@ -234,22 +235,22 @@ void Combination::write_sorted() {
   const MemberList list(call_.reply, sorted.size(), with_scores_);
   for (; !sorted.empty(); sorted.erase(sorted.begin())) {
     const auto& [row, score] = *sorted.begin();
-    list.write({Scored::of_row(row).member, score});
+    list.write({ScoredMember::of_row(row).member, score});
     call_.maybe_yield_for(row.size());
   }
 }
 
-void Combination::run() {
+void SetOperation::run() {
   if (kind_ == kCardinality) {
     uint64_t count = 0;
-    search([&](Scored) { return ++count != limit_; });
+    search([&](ScoredMember) { return ++count != limit_; });
     return write_count(call_, count);
   }
   if (!stores_) {
     return write_sorted();
   }
   SortedSet result(call_, call_[1], Collection::kReplace);
-  search([&](Scored scored) {
+  search([&](ScoredMember scored) {
     result.put(scored);
     return true;
   });
@@ -258,9 +259,9 @@ void Combination::run() {
 
 }  // namespace
 
-void zunion(Call& call) { Combination(call, Combination::kUnion).run(); }
-void zinter(Call& call) { Combination(call, Combination::kIntersection).run(); }
-void zdiff(Call& call) { Combination(call, Combination::kDifference).run(); }
-void zintercard(Call& call) { Combination(call, Combination::kCardinality).run(); }
+void zunion(Call& call) { SetOperation(call, SetOperation::kUnion).run(); }
+void zinter(Call& call) { SetOperation(call, SetOperation::kIntersection).run(); }
+void zdiff(Call& call) { SetOperation(call, SetOperation::kDifference).run(); }
+void zintercard(Call& call) { SetOperation(call, SetOperation::kCardinality).run(); }
 
 }  // namespace quorate::redis::ordered

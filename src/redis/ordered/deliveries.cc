@@ -11,7 +11,7 @@
 namespace quorate::redis::ordered {
 namespace {
 
-void require_key_and_group(const Group& group, std::string_view key, std::string_view name,
+void require_key_and_group(const ConsumerGroup& group, std::string_view key, std::string_view name,
                            std::string_view context = {}) {
   if (!group.found()) {
     Call::fail("NOGROUP No such key " + in_quotes(key) + " or consumer group " + in_quotes(name) +
@@ -19,15 +19,15 @@ void require_key_and_group(const Group& group, std::string_view key, std::string
   }
 }
 
-int64_t idle_millis(const Call& call, const Pending& pending) {
+int64_t idle_millis(const Call& call, const PendingEntry& pending) {
   return std::max<int64_t>(call.now().millis() - pending.delivered_millis, 0);
 }
 
 // ---- reading ------------------------------------------------------------------------------------
 
-class Reading {
+class StreamRead {
  public:
-  explicit Reading(Call& call);
+  explicit StreamRead(Call& call);
   void run();
 
  private:
@@ -38,8 +38,8 @@ class Reading {
   bool serve(std::string_view key, EntryId after) const;
   bool serve_group(Stream& stream, EntryId after) const;
   void write_key(std::string_view key) const;
-  void deliver_new(const Stream& stream, Group& group) const;
-  void deliver_again(const Stream& stream, const Group& group, EntryId after) const;
+  void deliver_new(const Stream& stream, ConsumerGroup& group) const;
+  void deliver_again(const Stream& stream, const ConsumerGroup& group, EntryId after) const;
 
   Call& call_;
   const bool has_group_ = call_.command.may_change();
@@ -53,7 +53,7 @@ class Reading {
   std::vector<EntryId> positions_;
 };
 
-Reading::Reading(Call& call) : call_(call) {
+StreamRead::StreamRead(Call& call) : call_(call) {
   size_t at = 1;
   while (!call.is(at, "streams")) {
     at = read_option(at);
@@ -73,7 +73,7 @@ Reading::Reading(Call& call) : call_(call) {
 }
 
 // Returns the position of the next option.
-size_t Reading::read_option(size_t at) {
+size_t StreamRead::read_option(size_t at) {
   if (call_.is(at, "block")) {
     timeout_millis_ = timeout_in_millis(call_, ++at);
   } else if (call_.is(at, "count")) {
@@ -95,7 +95,7 @@ size_t Reading::read_option(size_t at) {
   return at + 1;
 }
 
-EntryId Reading::read_position(size_t index) const {
+EntryId StreamRead::read_position(size_t index) const {
   const std::string_view text = call_.arguments.last(keys_.size())[index];
   Stream stream(call_, keys_[index]);
   if (!has_group_) {
@@ -103,7 +103,7 @@ EntryId Reading::read_position(size_t index) const {
                   "ERR The > ID can be specified only when calling XREADGROUP using the GROUP "
                   "<group> <consumer> option.");
     if (call_.is(call_.size() - keys_.size() + index, "+")) {
-      const EntryId newest = stream.id_at(End::kLast);
+      const EntryId newest = stream.id_at(SequenceEnd::kLast);
       if (newest == kLeastId) {
         return stream.last_id;
       }
@@ -114,7 +114,7 @@ EntryId Reading::read_position(size_t index) const {
     }
     return id_of(text);
   }
-  require_key_and_group(Group(stream, *group_), stream.key(), *group_,
+  require_key_and_group(ConsumerGroup(stream, *group_), stream.key(), *group_,
                         " in XREADGROUP with GROUP option");
   Call::require(text != "$",
                 "ERR The $ ID is meaningless in the context of XREADGROUP: you want to read the "
@@ -126,9 +126,9 @@ EntryId Reading::read_position(size_t index) const {
   return id_of(text);
 }
 
-void Reading::run() {
+void StreamRead::run() {
   Reply& reply = call_.reply;
-  const Reply::Mark mark = reply.mark();
+  const Reply::Savepoint mark = reply.mark();
   size_t served = 0;
   for (size_t index = 0; index < keys_.size(); ++index) {
     if (serve(keys_[index], positions_[index])) {
@@ -143,7 +143,7 @@ void Reading::run() {
   if (timeout_millis_.has_value()) {
     // A blocked command runs again when it is woken. Replace "$" by the current last id, so that
     // the next run does not skip the entries that were added during the wait.
-    Blocked blocked{*timeout_millis_};
+    BlockedResult blocked{*timeout_millis_};
     if (!has_group_) {
       blocked.again.assign(call_.arguments.begin(), call_.arguments.end() - std::ssize(keys_));
       std::ranges::transform(positions_, std::back_inserter(blocked.again), &EntryId::text);
@@ -153,12 +153,12 @@ void Reading::run() {
   reply.null_array();
 }
 
-bool Reading::serve(std::string_view key, EntryId after) const {
+bool StreamRead::serve(std::string_view key, EntryId after) const {
   Stream stream(call_, key);
   if (has_group_) {
     return serve_group(stream, after);
   }
-  if (stream.id_at(End::kLast) <= after) {
+  if (stream.id_at(SequenceEnd::kLast) <= after) {
     return false;
   }
   write_key(key);
@@ -166,9 +166,9 @@ bool Reading::serve(std::string_view key, EntryId after) const {
   return true;
 }
 
-bool Reading::serve_group(Stream& stream, EntryId after) const {
-  Group group(stream, *group_);
-  if (after == kGreatestId && stream.id_at(End::kLast) <= group.last_id) {
+bool StreamRead::serve_group(Stream& stream, EntryId after) const {
+  ConsumerGroup group(stream, *group_);
+  if (after == kGreatestId && stream.id_at(SequenceEnd::kLast) <= group.last_id) {
     group.note_empty_poll(consumer_);
     stream.save_changes();
     return false;
@@ -183,19 +183,19 @@ bool Reading::serve_group(Stream& stream, EntryId after) const {
   return true;
 }
 
-void Reading::write_key(std::string_view key) const {
+void StreamRead::write_key(std::string_view key) const {
   if (call_.reply.protocol() == 2) {
     call_.reply.array(2);
   }
   call_.reply.bulk(key);
 }
 
-void Reading::deliver_new(const Stream& stream, Group& group) const {
+void StreamRead::deliver_new(const Stream& stream, ConsumerGroup& group) const {
   group.see(consumer_, needs_acknowledgements_);
-  const Pending pending{std::string(consumer_), call_.now().millis()};
-  const Reply::Mark mark = call_.reply.mark();
+  const PendingEntry pending{std::string(consumer_), call_.now().millis()};
+  const Reply::Savepoint mark = call_.reply.mark();
   uint64_t count = 0;
-  stream.for_each(group.last_id.next(), kGreatestId, End::kFirst, [&](const Entry& entry) {
+  stream.for_each(group.last_id.next(), kGreatestId, SequenceEnd::kFirst, [&](const Entry& entry) {
     stream.write_entry(entry);
     group.advance(entry.id, count == 0);
     if (needs_acknowledgements_) {
@@ -207,14 +207,15 @@ void Reading::deliver_new(const Stream& stream, Group& group) const {
   group.save();
 }
 
-void Reading::deliver_again(const Stream& stream, const Group& group, EntryId after) const {
-  Rows::Cursor at = group.pending_of(consumer_).at_or_after(after.next().row());
+void StreamRead::deliver_again(const Stream& stream, const ConsumerGroup& group,
+                               EntryId after) const {
+  CollectionRows::Cursor at = group.pending_of(consumer_).at_or_after(after.next().row());
   if (at.valid() || !group.consumers.find(consumer_).has_value()) {
     group.see(consumer_, false);
   } else {
     group.note_empty_poll(consumer_);
   }
-  const Reply::Mark mark = call_.reply.mark();
+  const Reply::Savepoint mark = call_.reply.mark();
   uint64_t count = 0;
   for (; at.valid() && count < count_max_; at.next(), ++count) {
     const EntryId id = EntryId::of_row(at.name());
@@ -232,21 +233,21 @@ void Reading::deliver_again(const Stream& stream, const Group& group, EntryId af
 
 // ---- pending entries ----------------------------------------------------------------------------
 
-void write_pending_summary(Call& call, const Group& group) {
+void write_pending_summary(Call& call, const ConsumerGroup& group) {
   Reply& reply = call.reply;
   reply.array(4);
   write_count(call, group.pending.size());
-  for (const End end : {End::kFirst, End::kLast}) {
-    const Rows::Cursor at = at_end(group.pending, end);
+  for (const SequenceEnd end : {SequenceEnd::kFirst, SequenceEnd::kLast}) {
+    const CollectionRows::Cursor at = at_end(group.pending, end);
     if (at.valid()) {
       reply.bulk(EntryId::of_row(at.name()).text());
     } else {
       reply.null();
     }
   }
-  const Reply::Mark mark = reply.mark();
+  const Reply::Savepoint mark = reply.mark();
   size_t consumers = 0;
-  for (Rows::Cursor at = group.consumers.first(); at.valid(); at.next()) {
+  for (CollectionRows::Cursor at = group.consumers.first(); at.valid(); at.next()) {
     if (const uint64_t count = group.pending_of(at.name()).size(); count > 0) {
       reply.array(2);
       reply.field(at.name(), std::to_string(count));
@@ -261,10 +262,10 @@ void write_pending_summary(Call& call, const Group& group) {
 }
 
 // The state of an XCLAIM or XAUTOCLAIM, which transfers pending entries to a consumer.
-struct Claim {
+struct StreamClaim {
   Call& call;
   Stream stream{call, call[1]};
-  Group group{stream, call[2]};
+  ConsumerGroup group{stream, call[2]};
   int64_t idle_millis_min = 0;
   int64_t delivered_millis = call.now().millis();
   int64_t deliveries = -1;  // RETRYCOUNT; negative if not given
@@ -280,7 +281,7 @@ struct Claim {
 };
 
 // Reads an option of XCLAIM, and returns the position of the next one.
-size_t Claim::read_option(size_t at, EntryId& last_id) {
+size_t StreamClaim::read_option(size_t at, EntryId& last_id) {
   const int64_t now = call.now().millis();
   const bool has_value = at + 1 < call.size();
   if (call.is(at, "force")) {
@@ -303,34 +304,34 @@ size_t Claim::read_option(size_t at, EntryId& last_id) {
   return at + 1;
 }
 
-void Claim::claim_entry(EntryId id) {
+void StreamClaim::claim_entry(EntryId id) {
   if (!stream.has(id)) {
     if (group.acknowledge(id)) {
       deleted.push_back(id);
     }
     return;
   }
-  const std::optional<Pending> old = group.find(id);
+  const std::optional<PendingEntry> old = group.find(id);
   if (old.has_value() ? idle_millis(call, *old) < idle_millis_min : !is_forced) {
     return;
   }
   if (claimed.empty()) {
     group.see(call[3], true);
   }
-  const uint64_t counted = old.value_or(Pending()).deliveries + (only_ids ? 0 : 1);
+  const uint64_t counted = old.value_or(PendingEntry()).deliveries + (only_ids ? 0 : 1);
   group.assign(id, {std::string(call[3]), delivered_millis,
                     deliveries < 0 ? counted : static_cast<uint64_t>(deliveries)});
   claimed.push_back(id);
 }
 
-void Claim::save() {
+void StreamClaim::save() {
   if (claimed.empty()) {
     group.note_empty_poll(call[3]);
   }
   stream.save_changes();
 }
 
-void Claim::write(const std::vector<EntryId>& ids, bool with_fields) const {
+void StreamClaim::write(const std::vector<EntryId>& ids, bool with_fields) const {
   call.reply.array(ids.size());
   for (const EntryId id : ids) {
     call.maybe_yield();
@@ -346,7 +347,7 @@ void Claim::write(const std::vector<EntryId>& ids, bool with_fields) const {
 
 void xread(Call& call) {
   call.count_lookups();  // also for XREADGROUP, which is a write
-  Reading(call).run();
+  StreamRead(call).run();
 }
 
 void xread_keys(Arguments arguments, KeyUses& uses) {
@@ -369,7 +370,7 @@ void xread_keys(Arguments arguments, KeyUses& uses) {
 void xack(Call& call) {
   call.count_lookups(1);
   Stream stream(call, call[1]);
-  const Group group(stream, call[2]);
+  const ConsumerGroup group(stream, call[2]);
   uint64_t count = 0;
   for (size_t at = 3; group.found() && at < call.size(); ++at) {
     if (group.acknowledge(id_of(call[at]))) {
@@ -388,22 +389,22 @@ void xpending(Call& call) {
   const size_t range_at = call.is(3, "idle") ? 5 : 3;
   const int64_t idle_millis_min = call.is(3, "idle") ? call.integer(4) : 0;
   const int64_t max = has_range ? call.integer(range_at + 2) : 0;
-  const EntryId first = has_range ? bound_of(call[range_at], End::kFirst) : kLeastId;
-  const EntryId last = has_range ? bound_of(call[range_at + 1], End::kLast) : kLeastId;
+  const EntryId first = has_range ? bound_of(call[range_at], SequenceEnd::kFirst) : kLeastId;
+  const EntryId last = has_range ? bound_of(call[range_at + 1], SequenceEnd::kLast) : kLeastId;
   Stream stream(call, call[1]);
-  const Group group(stream, call[2]);
+  const ConsumerGroup group(stream, call[2]);
   require_key_and_group(group, call[1], call[2]);
   if (!has_range) {
     return write_pending_summary(call, group);
   }
-  const Rows rows =
+  const CollectionRows rows =
       range_at + 3 < call.size() ? group.pending_of(call[range_at + 3]) : group.pending;
-  const Reply::Mark mark = call.reply.mark();
+  const Reply::Savepoint mark = call.reply.mark();
   int64_t count = 0;
-  for (Rows::Cursor at = rows.at_or_after(first.row());
+  for (CollectionRows::Cursor at = rows.at_or_after(first.row());
        count < max && at.valid() && EntryId::of_row(at.name()) <= last; at.next()) {
     const EntryId id = EntryId::of_row(at.name());
-    if (const Pending pending = group.find(id).value();
+    if (const PendingEntry pending = group.find(id).value();
         idle_millis(call, pending) >= idle_millis_min) {
       call.reply.array(4);
       call.reply.bulk(id.text());
@@ -417,7 +418,7 @@ void xpending(Call& call) {
 
 void xclaim(Call& call) {
   call.count_lookups(1);
-  Claim claim{call};
+  StreamClaim claim{call};
   require_key_and_group(claim.group, call[1], call[2]);
   claim.idle_millis_min = call.integer(4, "ERR Invalid min-idle-time argument for XCLAIM");
   size_t options_at = 5;
@@ -445,7 +446,7 @@ void xautoclaim(Call& call) {
   constexpr char kWrongCount[] = "ERR COUNT must be > 0";
   const int64_t idle_millis_min =
       call.integer(4, "ERR Invalid min-idle-time argument for XAUTOCLAIM");
-  const EntryId first = bound_of(call[5], End::kFirst);
+  const EntryId first = bound_of(call[5], SequenceEnd::kFirst);
   uint64_t max = 100;
   bool only_ids = false;
   for (size_t at = 6; at < call.size(); ++at) {
@@ -457,9 +458,9 @@ void xautoclaim(Call& call) {
       Call::require(only_ids, kSyntaxError);
     }
   }
-  Claim claim{.call = call, .idle_millis_min = idle_millis_min, .only_ids = only_ids};
+  StreamClaim claim{.call = call, .idle_millis_min = idle_millis_min, .only_ids = only_ids};
   require_key_and_group(claim.group, call[1], call[2]);
-  Rows::Cursor at = claim.group.pending.at_or_after(first.row());
+  CollectionRows::Cursor at = claim.group.pending.at_or_after(first.row());
   for (uint64_t visits = 0; at.valid() && visits < max * kVisitsPerEntry &&
                             claim.claimed.size() + claim.deleted.size() < max;
        ++visits, at.next()) {

@@ -12,8 +12,8 @@
 namespace quorate::redis::ordered {
 namespace {
 
-Place place_at(const Call& call, size_t at) {
-  const Place place{score_at(call, at), score_at(call, at + 1)};
+GeoPoint place_at(const Call& call, size_t at) {
+  const GeoPoint place{score_at(call, at), score_at(call, at + 1)};
   if (!place.is_on_the_map()) {
     Call::fail("ERR invalid longitude,latitude pair " + fixed_text(place.longitude, 6) + "," +
                fixed_text(place.latitude, 6));
@@ -27,14 +27,14 @@ Score unit_at(const Call& call, size_t at) {
   return *unit;
 }
 
-void write_place(Reply& reply, Place place) {
+void write_place(Reply& reply, GeoPoint place) {
   reply.array(2);
   reply.number(coordinate_text(place.longitude));
   reply.number(coordinate_text(place.latitude));
 }
 
 void geoadd(Call& call) {
-  Addition addition;
+  ZaddOptions addition;
   size_t at = 2;
   for (; call.is(at, "nx") || call.is(at, "xx") || call.is(at, "ch"); ++at) {
     addition.parse_option(call[at]);
@@ -42,7 +42,7 @@ void geoadd(Call& call) {
   Call::require(
       at < call.size() && (call.size() - at) % 3 == 0 && !(addition.only_new && addition.only_old),
       kSyntaxError);
-  std::vector<Scored> added;
+  std::vector<ScoredMember> added;
   for (; at < call.size(); at += 3) {
     added.push_back({call[at + 2], place_at(call, at).score()});
     call.maybe_yield(4);
@@ -56,7 +56,7 @@ void geopos(Call& call) {
   for (const std::string_view member : call.arguments.subspan(2)) {
     const std::optional<Score> score = set.score_of(member);
     if (score.has_value()) {
-      write_place(call.reply, Place::of(*score));
+      write_place(call.reply, GeoPoint::of(*score));
     } else {
       call.reply.null_array();
     }
@@ -69,7 +69,7 @@ void geohash(Call& call) {
   for (const std::string_view member : call.arguments.subspan(2)) {
     const std::optional<Score> score = set.score_of(member);
     if (score.has_value()) {
-      call.reply.bulk(Place::of(*score).geohash());
+      call.reply.bulk(GeoPoint::of(*score).geohash());
     } else {
       call.reply.null();
     }
@@ -85,16 +85,16 @@ void geodist(Call& call) {
   if (!from.has_value() || !to.has_value()) {
     return call.reply.null();
   }
-  call.reply.bulk(distance_text(Place::of(*from).distance_to(Place::of(*to), unit)));
+  call.reply.bulk(distance_text(GeoPoint::of(*from).distance_to(GeoPoint::of(*to), unit)));
 }
 
 // ---- searches -----------------------------------------------------------------------------------
 
-class Search {
+class GeoSearch {
  public:
-  enum Form : uint8_t { kAroundPlace, kAroundMember, kByOptions };
+  enum Syntax : uint8_t { kAroundPlace, kAroundMember, kByOptions };
 
-  Search(Call& call, Form form);
+  GeoSearch(Call& call, Syntax form);
   void run() const { target_.has_value() ? store(hits()) : write(hits()); }
 
  private:
@@ -110,7 +110,7 @@ class Search {
   using Hits = std::multimap<Score, Hit>;
 
   // These return the position after the arguments that they have parsed.
-  size_t read_center(size_t at, Form form);
+  size_t read_center(size_t at, Syntax form);
   size_t read_size(size_t at, bool is_box);
   size_t read_option(size_t at);
   size_t read_area_option(size_t at);
@@ -121,12 +121,12 @@ class Search {
   void store(const Hits& hits) const;
 
   Call& call_;
-  const Form form_;
+  const Syntax form_;
   const bool may_store_ = call_.command.may_change();
   const size_t key_at_ = form_ == kByOptions && may_store_ ? 2 : 1;
   const SortedSet set_{call_, call_[key_at_]};
-  Area area_;
-  std::optional<Form> center_;  // whether the center was given as coordinates or as a member
+  GeoArea area_;
+  std::optional<Syntax> center_;  // whether the center was given as coordinates or as a member
   bool has_size_ = false;
   bool with_distance_ = false;
   bool with_score_ = false;
@@ -138,7 +138,7 @@ class Search {
   bool stores_distance_ = false;
 };
 
-Search::Search(Call& call, Form form) : call_(call), form_(form) {
+GeoSearch::GeoSearch(Call& call, Syntax form) : call_(call), form_(form) {
   size_t at = key_at_ + 1;
   if (form != kByOptions) {
     at = read_center(at, form);
@@ -159,7 +159,7 @@ Search::Search(Call& call, Form form) : call_(call), form_(form) {
   }
 }
 
-size_t Search::read_center(size_t at, Form form) {
+size_t GeoSearch::read_center(size_t at, Syntax form) {
   center_ = form;
   if (form == kAroundPlace) {
     area_.center = place_at(call_, at);
@@ -167,11 +167,11 @@ size_t Search::read_center(size_t at, Form form) {
   }
   const std::optional<Score> score = set_.score_of(call_[at]);
   Call::require(score.has_value() || !set_.found(), "ERR could not decode requested zset member");
-  area_.center = Place::of(score.value_or(Score()));
+  area_.center = GeoPoint::of(score.value_or(Score()));
   return at + 1;
 }
 
-size_t Search::read_size(size_t at, bool is_box) {
+size_t GeoSearch::read_size(size_t at, bool is_box) {
   has_size_ = true;
   area_.is_box = is_box;
   area_.width =
@@ -188,7 +188,7 @@ size_t Search::read_size(size_t at, bool is_box) {
   return at + 1;
 }
 
-size_t Search::read_option(size_t at) {
+size_t GeoSearch::read_option(size_t at) {
   if (call_.is(at, "withdist")) {
     with_distance_ = true;
   } else if (call_.is(at, "withhash")) {
@@ -213,7 +213,7 @@ size_t Search::read_option(size_t at) {
   return at + 1;
 }
 
-size_t Search::read_area_option(size_t at) {
+size_t GeoSearch::read_area_option(size_t at) {
   const size_t left = call_.size() - at - 1;
   if (call_.is(at, "frommember") && center_ != kAroundPlace) {
     return read_center(at + 1, kAroundMember);
@@ -228,7 +228,7 @@ size_t Search::read_area_option(size_t at) {
   return read_size(at + 1, is_box);
 }
 
-void Search::check_options() const {
+void GeoSearch::check_options() const {
   if (target_.has_value() && (with_distance_ || with_score_ || with_place_)) {
     Call::fail(
         std::string(form_ == kByOptions ? "ERR GEOSEARCHSTORE" : "ERR STORE option in GEORADIUS") +
@@ -243,15 +243,15 @@ void Search::check_options() const {
                 "ERR the ANY argument requires COUNT argument");
 }
 
-Search::Hits Search::hits() const {
+GeoSearch::Hits GeoSearch::hits() const {
   Hits found;
   for (const auto& [begin, end] : area_.cover()) {
-    for (Rows::Cursor at = set_.order.at_or_after(begin.bytes());
+    for (CollectionRows::Cursor at = set_.order.at_or_after(begin.bytes());
          at.valid() && Score::from_bytes(at.name()) < end &&
          !(takes_any_ && found.size() == count_max_);
          at.next()) {
       call_.maybe_yield(4);
-      if (const auto distance = area_.distance_of(Place::of(Score::from_bytes(at.name())))) {
+      if (const auto distance = area_.distance_of(GeoPoint::of(Score::from_bytes(at.name())))) {
         call_.allocate(kHitBytes + at.name().size());
         call_.maybe_yield(kSeekSteps);
         found.emplace(*distance * Score::of(direction_), Hit{std::string(at.name()), *distance});
@@ -265,11 +265,11 @@ Search::Hits Search::hits() const {
   return found;
 }
 
-void Search::write(const Hits& hits) const {
+void GeoSearch::write(const Hits& hits) const {
   Reply& reply = call_.reply;
   reply.array(hits.size());
   for (const auto& [order, hit] : hits) {
-    const auto [member, score] = Scored::of_row(hit.row);
+    const auto [member, score] = ScoredMember::of_row(hit.row);
     if (const int details = with_distance_ + with_score_ + with_place_; details > 0) {
       reply.array(1 + static_cast<size_t>(details));
     }
@@ -281,19 +281,19 @@ void Search::write(const Hits& hits) const {
       reply.integer(score.whole().value_or(0));
     }
     if (with_place_) {
-      write_place(reply, Place::of(score));
+      write_place(reply, GeoPoint::of(score));
     }
     call_.maybe_yield(4);
   }
 }
 
-void Search::store(const Hits& hits) const {
+void GeoSearch::store(const Hits& hits) const {
   std::vector<std::string> scores;
   scores.reserve(hits.size());
   std::vector<std::string_view> words = {"_geostore", *target_,
                                          form_ == kByOptions ? "geosearchstore" : "georadiusstore"};
   for (const auto& [order, hit] : hits) {
-    const auto [member, score] = Scored::of_row(hit.row);
+    const auto [member, score] = ScoredMember::of_row(hit.row);
     words.push_back(scores.emplace_back((stores_distance_ ? hit.distance : score).text()));
     words.push_back(member);
     call_.maybe_yield();
@@ -313,10 +313,10 @@ void geostore(Call& call) {
   store_result(call, result, call[2]);
 }
 
-template <Search::Form kForm>
+template <GeoSearch::Syntax kForm>
 void geosearch(Call& call) {
   call.count_lookups(1);
-  Search(call, kForm).run();
+  GeoSearch(call, kForm).run();
 }
 
 // Finds the keys of GEORADIUS and GEORADIUSBYMEMBER, whose options begin at argument kOptionsAt. If
@@ -348,9 +348,9 @@ constexpr Command kGeoCommands[] = {
      "Computes how far apart two members of a geospatial index are.", geodist},
     {"geosearch", -7, kMeasures, kOneKey, "geo", "6.2.0", kLevel1,
      "Returns the members of a geospatial index that lie within a circle or a box.",
-     geosearch<Search::kByOptions>},
+     geosearch<GeoSearch::kByOptions>},
     {"geosearchstore", -8, kStore | kBlind | kSpeculative, kTargetAndSource, "geo", "6.2.0",
-     kLevel1, "Like GEOSEARCH, but stores the result in a key.", geosearch<Search::kByOptions>},
+     kLevel1, "Like GEOSEARCH, but stores the result in a key.", geosearch<GeoSearch::kByOptions>},
     {"georadius",
      -6,
      kStore | kSpeculative,
@@ -359,10 +359,10 @@ constexpr Command kGeoCommands[] = {
      "3.2.0",
      kLevel1,
      "Returns or stores the members of a geospatial index within a radius of a point.",
-     geosearch<Search::kAroundPlace>},
+     geosearch<GeoSearch::kAroundPlace>},
     {"georadius_ro", -6, kMeasures, kOneKey, "geo", "3.2.10", kLevel1,
      "Returns the members of a geospatial index within a radius of a point.",
-     geosearch<Search::kAroundPlace>},
+     geosearch<GeoSearch::kAroundPlace>},
     {"georadiusbymember",
      -5,
      kStore | kSpeculative,
@@ -371,10 +371,10 @@ constexpr Command kGeoCommands[] = {
      "3.2.0",
      kLevel1,
      "Returns or stores the members of a geospatial index within a radius of a member.",
-     geosearch<Search::kAroundMember>},
+     geosearch<GeoSearch::kAroundMember>},
     {"georadiusbymember_ro", -5, kMeasures, kOneKey, "geo", "3.2.10", kLevel1,
      "Returns the members of a geospatial index within a radius of a member.",
-     geosearch<Search::kAroundMember>},
+     geosearch<GeoSearch::kAroundMember>},
     {"_geostore", -3, kStore | kBlind | kInternal, kOneKey, "geo", "7.0.0", kLevel1,
      "Overwrites a key with the result of a geospatial search.", geostore},
 };

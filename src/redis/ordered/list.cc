@@ -34,12 +34,14 @@ std::string name_at(List::Position position) {
   return name;
 }
 
-List::Position position_of(const Rows::Cursor& row) {
+List::Position position_of(const CollectionRows::Cursor& row) {
   return read_big_endian(row.name()) * kGap +
          read_big_endian(row.name().substr(sizeof(uint64_t)), sizeof(uint32_t));
 }
 
-uint64_t count_of(const Rows::Cursor& row) { return static_cast<uint8_t>(row.name().back()); }
+uint64_t count_of(const CollectionRows::Cursor& row) {
+  return static_cast<uint8_t>(row.name().back());
+}
 
 std::string encode_block(std::span<const std::string_view> elements) {
   std::string bytes;
@@ -59,24 +61,24 @@ void require_element_size(std::string_view element) {
 // A cursor over the non-empty blocks of a list, in either direction. It hides where a block is
 // stored: the first and the last block are in the key's own value, and each block between them is a
 // separate table record (a row).
-class List::Blocks {
+class List::BlockCursor {
  public:
   // Starts at the end `from` of the list, and moves towards the other end.
-  Blocks(List& list, End from) : list_(list), from_(from), end_(from) {
+  BlockCursor(List& list, SequenceEnd from) : list_(list), from_(from), end_(from) {
     if (count() == 0) {
       next();
     }
   }
   // Starts at the block in `row`, and moves towards the tail of the list.
-  Blocks(List& list, Rows::Cursor row) : list_(list), row_(std::move(row)) {}
+  BlockCursor(List& list, CollectionRows::Cursor row) : list_(list), row_(std::move(row)) {}
   // Visits only the list's last block.
-  explicit Blocks(List& list) : list_(list), end_(End::kLast) {}
+  explicit BlockCursor(List& list) : list_(list), end_(SequenceEnd::kLast) {}
 
   [[nodiscard]] bool valid() const { return end_.has_value() || row_.has_value(); }
   // For a valid cursor, exactly one of these is set: end() at the list's first or last block, and
   // row() at any block between them.
-  [[nodiscard]] const std::optional<End>& end() const { return end_; }
-  [[nodiscard]] const std::optional<Rows::Cursor>& row() const { return row_; }
+  [[nodiscard]] const std::optional<SequenceEnd>& end() const { return end_; }
+  [[nodiscard]] const std::optional<CollectionRows::Cursor>& row() const { return row_; }
 
   [[nodiscard]] uint64_t count() const {
     if (end_.has_value()) {
@@ -115,15 +117,18 @@ class List::Blocks {
   }
 
  private:
-  static End opposite(End end) { return end == End::kFirst ? End::kLast : End::kFirst; }
+  static SequenceEnd opposite(SequenceEnd end) {
+    return end == SequenceEnd::kFirst ? SequenceEnd::kLast : SequenceEnd::kFirst;
+  }
 
   List& list_;
-  End from_ = End::kFirst;
-  std::optional<End> end_;
-  std::optional<Rows::Cursor> row_;
+  SequenceEnd from_ = SequenceEnd::kFirst;
+  std::optional<SequenceEnd> end_;
+  std::optional<CollectionRows::Cursor> row_;
 };
 
-List::List(Call& call, std::string_view key, Open open) : Collection(call, key, Type::kList, open) {
+List::List(Call& call, std::string_view key, OpenMode open)
+    : Collection(call, key, Type::kList, open) {
   if (found()) {
     Reader reader(fields);
     const uint64_t first = reader.varint();
@@ -161,13 +166,13 @@ List::Elements List::decode_block(std::string_view bytes, uint64_t elements) {
 
 // ---- the ends -----------------------------------------------------------------------------------
 
-void List::push(End end, std::string_view element) {
+void List::push(SequenceEnd end, std::string_view element) {
   require_element_size(element);
   append(end, element);
   ++count;
 }
 
-void List::append(End end, std::string_view element) {
+void List::append(SequenceEnd end, std::string_view element) {
   call().maybe_yield(2);
   EndBlock& block = block_at(end);
   const size_t size = size_in_block(element);
@@ -180,7 +185,7 @@ void List::append(End end, std::string_view element) {
   if (size > kBlockBytesMax) {
     return append_row(end, {element});
   }
-  if (end == End::kFirst) {
+  if (end == SequenceEnd::kFirst) {
     std::string bytes;
     bytes.reserve(size + block.bytes.size());
     compact::append(bytes, element);
@@ -191,11 +196,11 @@ void List::append(End end, std::string_view element) {
   ++block.count;
 }
 
-void List::append_row(End end, const Elements& elements) {
-  const Rows::Cursor outer = at_end(rows_, end);
+void List::append_row(SequenceEnd end, const Elements& elements) {
+  const CollectionRows::Cursor outer = at_end(rows_, end);
   if (!outer.valid()) {
     write_row(kFirstPosition, elements);
-  } else if (end == End::kFirst) {
+  } else if (end == SequenceEnd::kFirst) {
     write_row(position_of(outer) - kGap * elements.size(), elements);
   } else {
     write_row(position_of(outer) + kGap * count_of(outer), elements);
@@ -215,19 +220,19 @@ void List::write_row(Position position, const Elements& elements) {
 // row), it erases the row and makes the leftover elements the list's first or last block. Shrinking
 // the row in place would break the regular spacing of rows, which lets LINDEX find an element with
 // one seek (see list.h).
-void List::pop(End end, uint64_t max, const Visit& visit) {
+void List::pop(SequenceEnd end, uint64_t max, const Visit& visit) {
   while (max > 0 && count > 0) {
-    const Blocks block(*this, end);
+    const BlockCursor block(*this, end);
     if (max == 1 && block.end().has_value()) {
       return pop_from_head(block_at(*block.end()), end, visit);
     }
     const Elements elements = block.elements();
     const size_t popped = std::min<size_t>(max, elements.size());
     for (size_t done = 0; done < popped; ++done) {
-      visit(elements[end == End::kFirst ? done : elements.size() - 1 - done]);
+      visit(elements[end == SequenceEnd::kFirst ? done : elements.size() - 1 - done]);
     }
-    const auto rest =
-        std::span(elements).subspan(end == End::kFirst ? popped : 0, elements.size() - popped);
+    const auto rest = std::span(elements).subspan(end == SequenceEnd::kFirst ? popped : 0,
+                                                  elements.size() - popped);
     block_at(block.end().value_or(end)) = {rest.size(), encode_block(rest)};
     if (block.row().has_value()) {
       rows_.erase(block.row()->name());
@@ -239,10 +244,10 @@ void List::pop(End end, uint64_t max, const Visit& visit) {
 
 // Pops one element from the first or last block by editing its encoded bytes in place. This is the
 // fast path for the usual pop of a job queue.
-void List::pop_from_head(EndBlock& block, End end, const Visit& visit) {
+void List::pop_from_head(EndBlock& block, SequenceEnd end, const Visit& visit) {
   call().maybe_yield(1 + block.count / 2);
   compact::Iterator at(block.bytes, 0);
-  for (uint64_t steps = end == End::kLast ? block.count : 1; steps > 0; --steps) {
+  for (uint64_t steps = end == SequenceEnd::kLast ? block.count : 1; steps > 0; --steps) {
     (void)at.next();
   }
   visit(at.member());
@@ -253,37 +258,37 @@ void List::pop_from_head(EndBlock& block, End end, const Visit& visit) {
 
 // ---- reading ------------------------------------------------------------------------------------
 
-List::Blocks List::seek(uint64_t& index) {
+List::BlockCursor List::seek(uint64_t& index) {
   if (index < ends_[0].count) {
-    return {*this, End::kFirst};
+    return {*this, SequenceEnd::kFirst};
   }
   index -= ends_[0].count;
   const uint64_t total = count_in_rows();
   if (index >= total) {
     index -= total;
-    return Blocks(*this);
+    return BlockCursor(*this);
   }
   if (is_regular_) {
     const Position position = position_of(rows_.first()) + kGap * index;
-    Rows::Cursor row = rows_.before(name_at(position + 1));
+    CollectionRows::Cursor row = rows_.before(name_at(position + 1));
     index = static_cast<uint64_t>((position - position_of(row)) / kGap);
     return {*this, std::move(row)};
   }
-  const End from = index < total / 2 ? End::kFirst : End::kLast;
-  uint64_t distance = from == End::kFirst ? index : total - 1 - index;
-  Rows::Cursor row = at_end(rows_, from);
+  const SequenceEnd from = index < total / 2 ? SequenceEnd::kFirst : SequenceEnd::kLast;
+  uint64_t distance = from == SequenceEnd::kFirst ? index : total - 1 - index;
+  CollectionRows::Cursor row = at_end(rows_, from);
   for (; distance >= count_of(row); step(row, from)) {
     distance -= count_of(row);
   }
-  index = from == End::kFirst ? distance : count_of(row) - 1 - distance;
+  index = from == SequenceEnd::kFirst ? distance : count_of(row) - 1 - distance;
   return {*this, std::move(row)};
 }
 
-void List::for_each(Span span, const Visit& visit) {
+void List::for_each(ElementRange span, const Visit& visit) {
   if (span.count == 0) {
     return;
   }
-  for (Blocks block = seek(span.skip);; block.next()) {
+  for (BlockCursor block = seek(span.skip);; block.next()) {
     const Elements elements = block.elements();
     for (size_t at = std::exchange(span.skip, 0); at < elements.size(); ++at) {
       visit(elements[at]);
@@ -294,11 +299,12 @@ void List::for_each(Span span, const Visit& visit) {
   }
 }
 
-void List::search(End from, const std::function<bool(std::string_view)>& is_last) {
-  for (Blocks block(*this, from); block.valid(); block.next()) {
+void List::search(SequenceEnd from, const std::function<bool(std::string_view)>& is_last) {
+  for (BlockCursor block(*this, from); block.valid(); block.next()) {
     const Elements elements = block.elements();
-    if (from == End::kFirst ? std::any_of(elements.begin(), elements.end(), std::cref(is_last))
-                            : std::any_of(elements.rbegin(), elements.rend(), std::cref(is_last))) {
+    if (from == SequenceEnd::kFirst
+            ? std::any_of(elements.begin(), elements.end(), std::cref(is_last))
+            : std::any_of(elements.rbegin(), elements.rend(), std::cref(is_last))) {
       return;
     }
   }
@@ -308,7 +314,7 @@ void List::search(End from, const std::function<bool(std::string_view)>& is_last
 
 void List::set(uint64_t index, std::string_view element) {
   require_element_size(element);
-  const Blocks block = seek(index);
+  const BlockCursor block = seek(index);
   Elements elements = block.elements();
   elements[index] = element;
   replace(block, elements);
@@ -316,22 +322,22 @@ void List::set(uint64_t index, std::string_view element) {
 
 void List::insert(uint64_t index, std::string_view element) {
   if (index == count) {
-    return push(End::kLast, element);
+    return push(SequenceEnd::kLast, element);
   }
   require_element_size(element);
-  const Blocks block = seek(index);
+  const BlockCursor block = seek(index);
   Elements elements = block.elements();
   elements.insert(elements.begin() + static_cast<ptrdiff_t>(index), element);
   replace(block, elements);
   ++count;
 }
 
-uint64_t List::erase(End from, uint64_t max, std::string_view element) {
+uint64_t List::erase(SequenceEnd from, uint64_t max, std::string_view element) {
   uint64_t erased = 0;
-  for (Blocks block(*this, from); block.valid() && erased < max; block.next()) {
+  for (BlockCursor block(*this, from); block.valid() && erased < max; block.next()) {
     Elements elements = block.elements();
     const size_t size = elements.size();
-    if (from == End::kLast) {
+    if (from == SequenceEnd::kLast) {
       std::ranges::reverse(elements);
     }
     Elements kept;
@@ -343,7 +349,7 @@ uint64_t List::erase(End from, uint64_t max, std::string_view element) {
       }
     }
     if (kept.size() < size) {
-      if (from == End::kLast) {
+      if (from == SequenceEnd::kLast) {
         std::ranges::reverse(kept);
       }
       replace(block, kept);
@@ -354,13 +360,13 @@ uint64_t List::erase(End from, uint64_t max, std::string_view element) {
 }
 
 // Replaces the elements of a block. If they no longer fit, the block is split.
-void List::replace(const Blocks& block, const Elements& elements) {
+void List::replace(const BlockCursor& block, const Elements& elements) {
   // Copy the elements first, because they may point into the block that is about to be changed.
   const std::vector<std::string> copies(elements.begin(), elements.end());
-  if (const std::optional<End> end = block.end()) {
+  if (const std::optional<SequenceEnd> end = block.end()) {
     block_at(*end) = {};
     for (size_t done = 0; done < copies.size(); ++done) {
-      append(*end, copies[end == End::kLast ? done : copies.size() - 1 - done]);
+      append(*end, copies[end == SequenceEnd::kLast ? done : copies.size() - 1 - done]);
     }
     return;
   }
@@ -401,7 +407,8 @@ void List::replace(const Blocks& block, const Elements& elements) {
 List::Position List::free_position_after(Position position) {
   std::vector<std::pair<std::string, std::string>> moved;
   Position gap = kGap;  // used if the loop reaches the end of the list
-  for (Rows::Cursor row = rows_.at_or_after(name_at(position + 1)); row.valid(); row.next()) {
+  for (CollectionRows::Cursor row = rows_.at_or_after(name_at(position + 1)); row.valid();
+       row.next()) {
     const Position even_gap = (position_of(row) - position) / (moved.size() + 2);
     if (even_gap > moved.size()) {
       gap = even_gap;

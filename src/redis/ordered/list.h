@@ -37,27 +37,27 @@ class List final : public Collection {
   using Visit = std::function<void(std::string_view element)>;
   using Position = unsigned __int128;  // the sort key of a stored block (a row)
 
-  List(Call& call, std::string_view key, Open open = kAsItIs);
+  List(Call& call, std::string_view key, OpenMode open = kAsItIs);
 
-  void push(End end, std::string_view element);
+  void push(SequenceEnd end, std::string_view element);
   // Removes up to `max` elements from one end, and passes each to `visit` first.
-  void pop(End end, uint64_t max, const Visit& visit);
+  void pop(SequenceEnd end, uint64_t max, const Visit& visit);
   // REQUIRES: index < count.
   void set(uint64_t index, std::string_view element);
   // Inserts the element at position `index`. REQUIRES: index <= count.
   void insert(uint64_t index, std::string_view element);
   // Removes up to `max` occurrences of `element`. `from` says at which end of the list the search
   // starts. Returns the number of removed elements.
-  uint64_t erase(End from, uint64_t max, std::string_view element);
+  uint64_t erase(SequenceEnd from, uint64_t max, std::string_view element);
 
   // REQUIRES: the span is within the list.
-  void for_each(Span span, const Visit& visit);
+  void for_each(ElementRange span, const Visit& visit);
   // Visits the elements from one end until `is_last` returns true. That callback must not change
   // the store.
-  void search(End from, const std::function<bool(std::string_view element)>& is_last);
+  void search(SequenceEnd from, const std::function<bool(std::string_view element)>& is_last);
 
  private:
-  class Blocks;
+  class BlockCursor;
   using Elements = std::vector<std::string_view>;
   struct EndBlock {
     uint64_t count = 0;
@@ -65,24 +65,24 @@ class List final : public Collection {
   };
 
   void encode_fields() override;
-  [[nodiscard]] EndBlock& block_at(End end) { return ends_[static_cast<size_t>(end)]; }
+  [[nodiscard]] EndBlock& block_at(SequenceEnd end) { return ends_[static_cast<size_t>(end)]; }
   [[nodiscard]] uint64_t count_in_rows() const { return count - ends_[0].count - ends_[1].count; }
   // Returns a cursor at the block that contains element `index` of the list, and changes `index` to
   // the element's position within that block.
-  [[nodiscard]] Blocks seek(uint64_t& index);
+  [[nodiscard]] BlockCursor seek(uint64_t& index);
   // Decodes a block into its elements. The returned views are valid until `bytes` changes, or until
   // the next call.
   [[nodiscard]] Elements decode_block(std::string_view bytes, uint64_t elements);
-  void pop_from_head(EndBlock& block, End end, const Visit& visit);
+  void pop_from_head(EndBlock& block, SequenceEnd end, const Visit& visit);
 
   // These helpers rearrange blocks but do not update `count`; their callers must do that.
-  void append(End end, std::string_view element);
-  void append_row(End end, const Elements& elements);
+  void append(SequenceEnd end, std::string_view element);
+  void append_row(SequenceEnd end, const Elements& elements);
   void write_row(Position position, const Elements& elements);
-  void replace(const Blocks& block, const Elements& elements);
+  void replace(const BlockCursor& block, const Elements& elements);
   [[nodiscard]] Position free_position_after(Position position);
 
-  const Rows rows_ = rows("p");
+  const CollectionRows rows_ = rows("p");
   std::array<EndBlock, 2> ends_;
   bool is_regular_ = true;
   std::string digits_;  // the text of the integers in the block that was decoded last

@@ -11,10 +11,16 @@
 namespace quorate::redis::ordered {
 namespace {
 
-constexpr std::string_view push_name(End end) { return end == End::kFirst ? "lpush" : "rpush"; }
-constexpr std::string_view pop_name(End end) { return end == End::kFirst ? "lpop" : "rpop"; }
-End side_at(const Call& call, size_t at) { return end_at(call, at, "left", "right"); }
-End end_by_sign(int64_t number) { return number < 0 ? End::kLast : End::kFirst; }
+constexpr std::string_view push_name(SequenceEnd end) {
+  return end == SequenceEnd::kFirst ? "lpush" : "rpush";
+}
+constexpr std::string_view pop_name(SequenceEnd end) {
+  return end == SequenceEnd::kFirst ? "lpop" : "rpop";
+}
+SequenceEnd side_at(const Call& call, size_t at) { return end_at(call, at, "left", "right"); }
+SequenceEnd end_by_sign(int64_t number) {
+  return number < 0 ? SequenceEnd::kLast : SequenceEnd::kFirst;
+}
 uint64_t magnitude(int64_t number) {
   if (number < 0) {
     return -static_cast<uint64_t>(number);
@@ -24,7 +30,7 @@ uint64_t magnitude(int64_t number) {
 
 // ---- the ends -----------------------------------------------------------------------------------
 
-template <End kEnd, bool kCreates>
+template <SequenceEnd kEnd, bool kCreates>
 void lpush(Call& call) {
   List list(call, call[1]);
   if (kCreates || list.found()) {
@@ -36,7 +42,7 @@ void lpush(Call& call) {
   write_count(call, list.count);
 }
 
-void pop_elements(Call& call, List& list, const Pop& pop) {
+void pop_elements(Call& call, List& list, const PopArguments& pop) {
   if (pop.count.has_value()) {
     call.reply.array(std::min(*pop.count, list.count));
   }
@@ -55,12 +61,12 @@ void pop_elements(Call& call, List& list, const Pop& pop) {
   }
 }
 
-template <End kEnd>
+template <SequenceEnd kEnd>
 void lpop(Call& call) {
   if (call.size() > 3) {
     Call::fail(wrong_arity(call.command.name));
   }
-  Pop pop{.keys = {}, .end = kEnd};
+  PopArguments pop{.keys = {}, .end = kEnd};
   if (call.size() == 3) {
     pop.count = at_least(call, 2, 0, kNotPositive);
   }
@@ -78,7 +84,7 @@ void lpop(Call& call) {
   }
 }
 
-void pop_any_list(Call& call, const Pop& pop) {
+void pop_any_list(Call& call, const PopArguments& pop) {
   if (const std::optional<std::string_view> key = pop.choose_key(call)) {
     List list(call, *key);
     call.reply.array(2);
@@ -87,14 +93,14 @@ void pop_any_list(Call& call, const Pop& pop) {
   }
 }
 
-template <End kEnd>
+template <SequenceEnd kEnd>
 void blpop(Call& call) {
-  pop_any_list(call, Pop::blocking(call, kEnd));
+  pop_any_list(call, PopArguments::blocking(call, kEnd));
 }
 
-void lmpop(Call& call) { pop_any_list(call, Pop::multiple(call, "left", "right")); }
+void lmpop(Call& call) { pop_any_list(call, PopArguments::multiple(call, "left", "right")); }
 
-void move_element(Call& call, End from, End to) {
+void move_element(Call& call, SequenceEnd from, SequenceEnd to) {
   const bool is_blocking = (call.command.flags & kBlocking) != 0;
   const int64_t timeout_millis = is_blocking ? timeout_in_seconds(call, call.size() - 1) : 0;
   List source(call, call[1]);
@@ -120,7 +126,7 @@ void move_element(Call& call, End from, End to) {
 }
 
 void lmove(Call& call) { move_element(call, side_at(call, 3), side_at(call, 4)); }
-void rpoplpush(Call& call) { move_element(call, End::kLast, End::kFirst); }
+void rpoplpush(Call& call) { move_element(call, SequenceEnd::kLast, SequenceEnd::kFirst); }
 
 // ---- by index -----------------------------------------------------------------------------------
 
@@ -129,7 +135,7 @@ void llen(Call& call) { write_count(call, List(call, call[1]).count); }
 void lindex(Call& call) {
   List list(call, call[1]);
   const int64_t index = list.found() ? call.integer(2) : 0;
-  const Span span = span_of(index, index, list.count);
+  const ElementRange span = span_of(index, index, list.count);
   if (span.count == 0) {
     return call.reply.null();
   }
@@ -139,7 +145,7 @@ void lindex(Call& call) {
 void lset(Call& call) {
   List list(call, call[1]);
   Call::require(list.found(), kNoSuchKey);
-  const Span span = span_of(call.integer(2), call.integer(2), list.count);
+  const ElementRange span = span_of(call.integer(2), call.integer(2), list.count);
   Call::require(span.count > 0, "ERR index out of range");
   list.set(span.skip, call[3]);
   finish(call, list, Event::kList, "lset");
@@ -150,7 +156,7 @@ void lrange(Call& call) {
   const int64_t start = call.integer(2);
   const int64_t stop = call.integer(3);
   List list(call, call[1]);
-  const Span span = span_of(start, stop, list.count);
+  const ElementRange span = span_of(start, stop, list.count);
   call.reply.array(span.count);
   list.for_each(span, [&](std::string_view element) { call.reply.bulk(element); });
 }
@@ -159,12 +165,12 @@ void ltrim(Call& call) {
   const int64_t start = call.integer(2);
   const int64_t stop = call.integer(3);
   List list(call, call[1]);
-  const Span kept = span_of(start, stop, list.count);
+  const ElementRange kept = span_of(start, stop, list.count);
   if (kept.count == 0) {
     list.count = 0;  // removes the key; its rows are freed in the background
   } else {
-    list.pop(End::kFirst, kept.skip, [](std::string_view) {});
-    list.pop(End::kLast, list.count - kept.count, [](std::string_view) {});
+    list.pop(SequenceEnd::kFirst, kept.skip, [](std::string_view) {});
+    list.pop(SequenceEnd::kLast, list.count - kept.count, [](std::string_view) {});
   }
   if (list.found()) {
     finish(call, list, Event::kList, "ltrim");
@@ -175,10 +181,10 @@ void ltrim(Call& call) {
 // ---- by value -----------------------------------------------------------------------------------
 
 void linsert(Call& call) {
-  const End side = end_at(call, 2, "before", "after");
+  const SequenceEnd side = end_at(call, 2, "before", "after");
   List list(call, call[1]);
   uint64_t index = 0;
-  list.search(End::kFirst, [&](std::string_view element) {
+  list.search(SequenceEnd::kFirst, [&](std::string_view element) {
     const bool is_pivot = element == call[3];
     if (!is_pivot) {
       ++index;
@@ -188,7 +194,7 @@ void linsert(Call& call) {
   if (index == list.count) {
     return call.reply.integer(list.found() ? -1 : 0);
   }
-  list.insert(side == End::kFirst ? index : index + 1, call[4]);
+  list.insert(side == SequenceEnd::kFirst ? index : index + 1, call[4]);
   finish(call, list, Event::kList, "linsert");
   write_count(call, list.count);
 }
@@ -225,14 +231,14 @@ void lpos(Call& call) {
     }
   }
   List list(call, call[1]);
-  const End from = end_by_sign(rank);
-  const Reply::Mark mark = call.reply.mark();
+  const SequenceEnd from = end_by_sign(rank);
+  const Reply::Savepoint mark = call.reply.mark();
   uint64_t matches = 0;
   uint64_t written = 0;
   uint64_t visits = 0;
   list.search(from, [&](std::string_view element) {
     if (element == call[2] && ++matches >= magnitude(rank)) {
-      write_count(call, from == End::kFirst ? visits : list.count - 1 - visits);
+      write_count(call, from == SequenceEnd::kFirst ? visits : list.count - 1 - visits);
       if (++written == max.value_or(1)) {
         return true;
       }
@@ -255,23 +261,25 @@ constexpr uint32_t kWaits = kWrite | kBlocking;
 
 constexpr Command kListCommands[] = {
     {"lpush", -3, kStoreFast | kBlind, kOneKey, "list", "1.0.0", kLevel1,
-     "Prepends elements to a list, and creates the list if needed.", lpush<End::kFirst, true>},
+     "Prepends elements to a list, and creates the list if needed.",
+     lpush<SequenceEnd::kFirst, true>},
     {"rpush", -3, kStoreFast | kBlind, kOneKey, "list", "1.0.0", kLevel1,
-     "Appends elements to a list, and creates the list if needed.", lpush<End::kLast, true>},
+     "Appends elements to a list, and creates the list if needed.",
+     lpush<SequenceEnd::kLast, true>},
     {"lpushx", -3, kStoreFast | kBlind, kOneKey, "list", "2.2.0", kLevel1,
-     "Prepends elements to a list, only if the list exists.", lpush<End::kFirst, false>},
+     "Prepends elements to a list, only if the list exists.", lpush<SequenceEnd::kFirst, false>},
     {"rpushx", -3, kStoreFast | kBlind, kOneKey, "list", "2.2.0", kLevel1,
-     "Appends elements to a list, only if the list exists.", lpush<End::kLast, false>},
+     "Appends elements to a list, only if the list exists.", lpush<SequenceEnd::kLast, false>},
     {"lpop", -2, kWrite | kFast, kOneKey, "list", "1.0.0", kLevel1,
-     "Removes and returns the first elements of a list.", lpop<End::kFirst>},
+     "Removes and returns the first elements of a list.", lpop<SequenceEnd::kFirst>},
     {"rpop", -2, kWrite | kFast, kOneKey, "list", "1.0.0", kLevel1,
-     "Removes and returns the last elements of a list.", lpop<End::kLast>},
+     "Removes and returns the last elements of a list.", lpop<SequenceEnd::kLast>},
     {"blpop", -3, kWaits, kKeysBeforeTimeout, "list", "2.0.0", kLevel1,
      "Pops the first element of the first non-empty list. Blocks if all are empty.",
-     blpop<End::kFirst>},
+     blpop<SequenceEnd::kFirst>},
     {"brpop", -3, kWaits, kKeysBeforeTimeout, "list", "2.0.0", kLevel1,
      "Pops the last element of the first non-empty list. Blocks if all are empty.",
-     blpop<End::kLast>},
+     blpop<SequenceEnd::kLast>},
     {"lmpop", -4, kWrite, kPoppedKeys, "list", "7.0.0", kLevel1,
      "Removes and returns elements from the first non-empty list.", lmpop},
     {"blmpop", -5, kWrite | kBlocking, kPoppedKeysAfterTimeout, "list", "7.0.0", kLevel1,

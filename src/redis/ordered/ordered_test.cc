@@ -28,7 +28,7 @@ std::string keys_of(const std::vector<std::string_view>& words) {
   return text;
 }
 
-// An array of strings, as Rig shows it.
+// An array of strings, as Harness shows it.
 std::string shown(std::span<const std::string> elements) {
   std::string text = "*" + std::to_string(elements.size());
   for (const std::string& element : elements) {
@@ -57,7 +57,7 @@ TEST(Ordered, commands_declare_their_keys_and_rights) {
 TEST(Ordered, insertions_at_one_place_rewrite_few_rows) {
   constexpr int kInsertions = 1'000;
   for (const char* const side : {"before", "after"}) {
-    Rig rig;
+    Harness rig;
     rig.checks_invariants = false;
     const std::string padding(200, 'x');
     std::vector<std::string> expected(20, padding);
@@ -76,7 +76,7 @@ TEST(Ordered, insertions_at_one_place_rewrite_few_rows) {
 }
 
 // Changes the list `l` and the vector in the same way.
-void change_list(Prng& prng, Rig& rig, std::vector<std::string>& model, bool only_ends) {
+void change_list(Prng& prng, Harness& rig, std::vector<std::string>& model, bool only_ends) {
   constexpr size_t kSizes[] = {0, 0, 0, 0, 60, 60, 126, 250, 509, 510, 2'000};
   // Canonical integers within 63 bits are stored as numbers, and must come back unchanged.
   constexpr const char* kEndings[] = {"0",
@@ -126,7 +126,7 @@ void change_list(Prng& prng, Rig& rig, std::vector<std::string>& model, bool onl
 TEST(Ordered, a_list_of_blocks_behaves_like_a_vector) {
   for (uint64_t round = 1; round <= 6; ++round) {
     Prng prng(testing::seed(round));
-    Rig rig;
+    Harness rig;
     std::vector<std::string> model;
     for (int step = 0; step < 300; ++step) {
       rig.checks_invariants = step % 50 == 0;
@@ -141,12 +141,12 @@ TEST(Ordered, a_list_of_blocks_behaves_like_a_vector) {
 }
 
 // The memory of a key, as MEMORY USAGE reports it.
-int64_t bytes_of(Rig& rig, const std::string& key) {
+int64_t bytes_of(Harness& rig, const std::string& key) {
   return std::stoll(rig("memory usage " + key).substr(1));
 }
 
 TEST(Ordered, small_collections_and_long_sequences_need_few_bytes_for_each_element) {
-  Rig rig;
+  Harness rig;
   rig.checks_invariants = false;
   rig("set empty 0");
   const int64_t key_bytes = bytes_of(rig, "empty") + 16;
@@ -166,7 +166,7 @@ TEST(Ordered, small_collections_and_long_sequences_need_few_bytes_for_each_eleme
 }
 
 TEST(Ordered, a_command_that_finds_nothing_changes_nothing) {
-  Rig rig;
+  Harness rig;
   rig("xgroup create s g $ mkstream");
   rig("xgroup createconsumer s g c");
   const uint64_t digest = rig.leader.digest();
@@ -181,7 +181,7 @@ TEST(Ordered, a_command_that_finds_nothing_changes_nothing) {
 }
 
 TEST(Ordered, a_blocked_stream_read_waits_for_entries_after_the_last_id) {
-  Rig rig;
+  Harness rig;
   rig("xadd s 5-1 f v");
   EXPECT_EQ(rig.run({"xread", "block", "70", "streams", "s", "t", "$", "$"}), "*-1\r\n");
   std::string again;
@@ -196,7 +196,7 @@ TEST(Ordered, a_blocked_stream_read_waits_for_entries_after_the_last_id) {
 
 // Pops from a list or a sorted set, puts the elements back, and then reads both.
 std::string after_giving_back(std::string_view pop) {
-  Rig rig;
+  Harness rig;
   rig.pop_id = std::string(24, 'h');
   rig("rpush l a b c");
   rig("zadd z 0.1 a -inf b");
@@ -207,14 +207,14 @@ std::string after_giving_back(std::string_view pop) {
   append_command(std::vector<std::string_view>{"zmscore", "z", "a", "b"}, reads);
   std::string answer;
   uint64_t index = 10;
-  for (const kv::Command& command :
-       {kv::Command(kv::Release{{rig.pop_id}, true}), kv::Command(kv::Run{.commands = reads})}) {
+  for (const kv::Command& command : {kv::Command(kv::AcknowledgePops{{rig.pop_id}, true}),
+                                     kv::Command(kv::RedisBatch{.commands = reads})}) {
     std::string body;
     kv::encode(command, body);
     answer.clear();
     EXPECT_TRUE(rig.leader.apply(body, {.at = rig.now, .index = Index(++index)}, &answer));
   }
-  return Rig::shown(std::get<kv::Ran>(kv::decode_answer(answer)).replies);
+  return Harness::shown(std::get<kv::BatchResult>(kv::decode_answer(answer)).replies);
 }
 
 TEST(Ordered, undoing_a_blocking_pop_puts_elements_back_where_they_were) {
@@ -226,7 +226,7 @@ TEST(Ordered, undoing_a_blocking_pop_puts_elements_back_where_they_were) {
 }
 
 TEST(Ordered, stream_ids_and_idle_times_use_the_timestamp_of_the_log_entry) {
-  Rig rig;
+  Harness rig;
   rig.now = Stamp::from_millis(1000);
   rig("xgroup create s g $ mkstream");
   EXPECT_EQ(rig("xadd s * f 1"), "1000-0");
@@ -245,7 +245,7 @@ TEST(Ordered, an_empty_poll_resets_the_idle_time_without_changing_the_key) {
   for (const char* const poll :
        {"xreadgroup group g c block 0 streams s >", "xreadgroup group g c streams s 0",
         "xautoclaim s g c 0 -", "xclaim s g c 0 1"}) {
-    Rig rig;
+    Harness rig;
     rig("xgroup create s g $ mkstream");
     rig(poll);
     const std::string key = rig("kv.get s novalue");
@@ -258,7 +258,7 @@ TEST(Ordered, an_empty_poll_resets_the_idle_time_without_changing_the_key) {
 }
 
 TEST(Ordered, trimmed_entries_do_not_count_as_lag) {
-  Rig rig;
+  Harness rig;
   rig("xgroup create s g 0 mkstream entriesread 0");
   for (int count = 0; count < 5; ++count) {
     rig("xadd s maxlen 2 1-* f v");
@@ -271,7 +271,7 @@ TEST(Ordered, trimmed_entries_do_not_count_as_lag) {
 }
 
 TEST(Ordered, an_approximate_trim_is_exact_up_to_its_limit) {
-  Rig rig;
+  Harness rig;
   for (int count = 0; count < 10; ++count) {
     rig("xadd s * f v");
   }
@@ -280,7 +280,7 @@ TEST(Ordered, an_approximate_trim_is_exact_up_to_its_limit) {
 }
 
 TEST(Ordered, a_name_that_is_too_long_is_refused) {
-  Rig rig;
+  Harness rig;
   EXPECT_TRUE(
       rig("xgroup create s " + std::string(4097, 'g') + " $ mkstream").starts_with("-TOOLARGE"));
   EXPECT_TRUE(rig("zadd z 1 a 2 " + std::string(2 << 20, 'm')).starts_with("-TOOLARGE"));

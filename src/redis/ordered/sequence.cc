@@ -18,7 +18,7 @@ int64_t checked_timeout(int64_t millis) {
 
 }  // namespace
 
-Span span_of(int64_t start, int64_t stop, uint64_t size) {
+ElementRange span_of(int64_t start, int64_t stop, uint64_t size) {
   const auto length = static_cast<int64_t>(size);
   if (start < 0) {
     start = std::max<int64_t>(start + length, 0);
@@ -29,9 +29,9 @@ Span span_of(int64_t start, int64_t stop, uint64_t size) {
     stop = std::min(stop, length - 1);
   }
   if (start > stop) {
-    return Span();
+    return ElementRange();
   }
-  return Span{static_cast<uint64_t>(start), static_cast<uint64_t>(stop - start + 1)};
+  return ElementRange{static_cast<uint64_t>(start), static_cast<uint64_t>(stop - start + 1)};
 }
 
 void finish(Call& call, Collection& collection, Event event, std::string_view name) {
@@ -62,23 +62,24 @@ int64_t timeout_in_millis(const Call& call, size_t at) {
   return checked_timeout(call.integer(at, "ERR timeout is not an integer or out of range"));
 }
 
-End end_at(const Call& call, size_t at, std::string_view first, std::string_view last) {
+SequenceEnd end_at(const Call& call, size_t at, std::string_view first, std::string_view last) {
   Call::require(call.is(at, first) || call.is(at, last), kSyntaxError);
-  return call.is(at, first) ? End::kFirst : End::kLast;
+  return call.is(at, first) ? SequenceEnd::kFirst : SequenceEnd::kLast;
 }
 
-Pop Pop::blocking(const Call& call, End end) {
+PopArguments PopArguments::blocking(const Call& call, SequenceEnd end) {
   return {.keys = call.arguments.subspan(1, call.size() - 2),
           .end = end,
           .timeout_millis = timeout_in_seconds(call, call.size() - 1)};
 }
 
-Pop Pop::multiple(const Call& call, std::string_view first, std::string_view last) {
+PopArguments PopArguments::multiple(const Call& call, std::string_view first,
+                                    std::string_view last) {
   const bool is_blocking = (call.command.flags & kBlocking) != 0;
   const size_t keys_at = is_blocking ? 3 : 2;
   const uint64_t keys = at_least(call, keys_at - 1, 1, "ERR numkeys should be greater than 0");
-  const End end = end_at(call, keys_at + keys, first, last);
-  Pop pop{.keys = call.arguments.subspan(keys_at, keys), .end = end, .count = 1};
+  const SequenceEnd end = end_at(call, keys_at + keys, first, last);
+  PopArguments pop{.keys = call.arguments.subspan(keys_at, keys), .end = end, .count = 1};
   if (const size_t at = keys_at + keys + 1; at < call.size()) {
     Call::require(call.is(at, "count"), kSyntaxError);
     pop.count = at_least(call, at + 1, 1, "ERR count should be greater than 0");
@@ -90,7 +91,7 @@ Pop Pop::multiple(const Call& call, std::string_view first, std::string_view las
   return pop;
 }
 
-std::optional<std::string_view> Pop::choose_key(Call& call) const {
+std::optional<std::string_view> PopArguments::choose_key(Call& call) const {
   for (const std::string_view key : keys) {
     if (call.find(key).found) {
       return key;

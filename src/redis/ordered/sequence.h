@@ -11,34 +11,37 @@
 
 namespace quorate::redis::ordered {
 
-enum class End : uint8_t { kFirst, kLast };
+enum class SequenceEnd : uint8_t { kFirst, kLast };
 
 // A range of `count` elements that begins `skip` elements from one end.
-struct Span {
+struct ElementRange {
   uint64_t skip = 0;
   uint64_t count = 0;
 };
-// Converts the inclusive indexes `start` and `stop`, as in LRANGE, to a Span. A negative index
-// counts from the end.
-[[nodiscard]] Span span_of(int64_t start, int64_t stop, uint64_t size);
+// Converts the inclusive indexes `start` and `stop`, as in LRANGE, to an ElementRange. A negative
+// index counts from the end.
+[[nodiscard]] ElementRange span_of(int64_t start, int64_t stop, uint64_t size);
 
-[[nodiscard]] inline Rows::Cursor at_end(const Rows& rows, End end) {
-  if (end == End::kFirst) {
+[[nodiscard]] inline CollectionRows::Cursor at_end(const CollectionRows& rows, SequenceEnd end) {
+  if (end == SequenceEnd::kFirst) {
     return rows.first();
   }
   return rows.last();
 }
-inline void step(Rows::Cursor& at, End from) { from == End::kFirst ? at.next() : at.previous(); }
+inline void step(CollectionRows::Cursor& at, SequenceEnd from) {
+  from == SequenceEnd::kFirst ? at.next() : at.previous();
+}
 
 // Calls `visit` with a cursor at each row of `span`. `from` says whether the span is counted from
 // the first or the last row. `visit` may erase the current row.
-void walk(const Rows& rows, End from, Span span, const auto& visit) {
+void walk(const CollectionRows& rows, SequenceEnd from, ElementRange span, const auto& visit) {
   if (span.count == 0) {
     return;
   }
-  Rows::Cursor at =
-      span.skip == 0 ? at_end(rows, from)
-                     : rows.at_rank(from == End::kFirst ? span.skip : rows.size() - 1 - span.skip);
+  CollectionRows::Cursor at =
+      span.skip == 0
+          ? at_end(rows, from)
+          : rows.at_rank(from == SequenceEnd::kFirst ? span.skip : rows.size() - 1 - span.skip);
   for (; at.valid(); step(at, from)) {
     visit(at);
     if (--span.count == 0) {
@@ -59,24 +62,24 @@ void finish(Call& call, Collection& collection, Event event, std::string_view na
 
 // The parsed arguments of a command such as BLPOP or ZMPOP, which pops from the first of `keys`
 // that exists.
-struct Pop {
+struct PopArguments {
   Arguments keys;
-  End end;
+  SequenceEnd end;
   std::optional<uint64_t> count = {};          // set if the reply is a list of elements
   std::optional<int64_t> timeout_millis = {};  // set for blocking commands
 
   // Parses the arguments "key [key ...] timeout", as in BLPOP.
-  [[nodiscard]] static Pop blocking(const Call& call, End end);
+  [[nodiscard]] static PopArguments blocking(const Call& call, SequenceEnd end);
   // Parses the arguments "[timeout] numkeys key ... end [COUNT count]", as in LMPOP and BLMPOP.
   // `first` and `last` are the words for the two ends, such as "left" and "right".
-  [[nodiscard]] static Pop multiple(const Call& call, std::string_view first,
-                                    std::string_view last);
+  [[nodiscard]] static PopArguments multiple(const Call& call, std::string_view first,
+                                             std::string_view last);
   // Returns the first key that exists. If no key exists, writes a null reply. A blocking command
   // then also blocks the client, which receives that reply if the wait times out.
   [[nodiscard]] std::optional<std::string_view> choose_key(Call& call) const;
 };
-[[nodiscard]] End end_at(const Call& call, size_t at, std::string_view first,
-                         std::string_view last);
+[[nodiscard]] SequenceEnd end_at(const Call& call, size_t at, std::string_view first,
+                                 std::string_view last);
 
 // Finds the keys of a command such as LMPOP (see Keys::find). The argument at index kAt is the
 // number of keys, and the keys follow it.

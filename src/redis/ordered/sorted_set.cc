@@ -3,7 +3,7 @@
 
 namespace quorate::redis::ordered {
 
-void SortedSet::put(Scored scored, std::optional<Score> old) {
+void SortedSet::put(ScoredMember scored, std::optional<Score> old) {
   if (old.has_value()) {
     Members::put(scored.member, scored.score.bytes(), old->bytes());
   } else {
@@ -25,7 +25,7 @@ Score score_at(const Call& call, size_t at, std::string_view error) {
   return *score;
 }
 
-bool Addition::parse_option(std::string_view word) {
+bool ZaddOptions::parse_option(std::string_view word) {
   bool* option = nullptr;
   if (is_word(word, "nx")) {
     option = &only_new;
@@ -46,7 +46,7 @@ bool Addition::parse_option(std::string_view word) {
   return option != nullptr;
 }
 
-void Addition::run(Call& call, std::span<const Scored> added) const {
+void ZaddOptions::run(Call& call, std::span<const ScoredMember> added) const {
   SortedSet set(call, call[1]);
   const uint64_t count_before = set.count;
   uint64_t changes = 0;
@@ -84,7 +84,7 @@ void Addition::run(Call& call, std::span<const Scored> added) const {
   }
 }
 
-void MemberList::write(Scored scored) const {
+void MemberList::write(ScoredMember scored) const {
   if (with_scores_ && reply_.protocol() != 2) {
     reply_.array(2);
   }

@@ -14,34 +14,34 @@
 
 namespace quorate::redis::ordered {
 
-struct Scored {
+struct ScoredMember {
   std::string_view member;
   Score score;
 
   // To keep its members in order, a sorted set stores a record (a row) for each, whose name is the
   // encoded score followed by the member. row() builds such a name, and of_row() parses one.
   [[nodiscard]] std::string row() const { return score.bytes().append(member); }
-  [[nodiscard]] static Scored of_row(std::string_view row) {
+  [[nodiscard]] static ScoredMember of_row(std::string_view row) {
     return {row.substr(Score::kBytes), Score::from_bytes(row)};
   }
 };
 
 class SortedSet : public Members {
  public:
-  SortedSet(Call& call, std::string_view key, Open open = kAsItIs)
+  SortedSet(Call& call, std::string_view key, OpenMode open = kAsItIs)
       : Members(call, key, Type::kSortedSet, open) {}
 
   // `old` must be the member's current score, or nullopt if the member is new.
-  void put(Scored scored, std::optional<Score> old = {});
+  void put(ScoredMember scored, std::optional<Score> old = {});
   // REQUIRES: the member has this score.
-  void erase(Scored scored) { Members::erase(scored.member, scored.score.bytes()); }
+  void erase(ScoredMember scored) { Members::erase(scored.member, scored.score.bytes()); }
   [[nodiscard]] std::optional<Score> score_of(std::string_view member) const;
 };
 
 [[nodiscard]] Score score_at(const Call& call, size_t at, std::string_view error = kNotAFloat);
 
 // The options of ZADD.
-struct Addition {
+struct ZaddOptions {
   bool only_new = false;
   bool only_old = false;
   bool only_greater = false;
@@ -53,7 +53,7 @@ struct Addition {
   bool parse_option(std::string_view word);
   // Adds or updates the members `added`, and writes the reply of ZADD. The key of the sorted set is
   // the first argument of the Redis command `call`.
-  void run(Call& call, std::span<const Scored> added) const;
+  void run(Call& call, std::span<const ScoredMember> added) const;
 };
 
 // Writes a list of members to the reply, optionally with their scores. In RESP3, a member and its
@@ -64,7 +64,7 @@ class MemberList {
       : reply_(reply), with_scores_(with_scores) {
     reply.array(with_scores && reply.protocol() == 2 ? 2 * count : count);
   }
-  void write(Scored scored) const;
+  void write(ScoredMember scored) const;
 
  private:
   Reply& reply_;

@@ -11,13 +11,14 @@
 namespace quorate::redis::ordered {
 namespace {
 
-void walk_members(const SortedSet& set, End from, Span span, const auto& visit) {
-  walk(set.order, from, span, [&](const Rows::Cursor& at) { visit(Scored::of_row(at.name())); });
+void walk_members(const SortedSet& set, SequenceEnd from, ElementRange span, const auto& visit) {
+  walk(set.order, from, span,
+       [&](const CollectionRows::Cursor& at) { visit(ScoredMember::of_row(at.name())); });
 }
 
 // ---- single members -----------------------------------------------------------------------------
 
-size_t read_addition(Arguments arguments, Addition& addition) {
+size_t read_addition(Arguments arguments, ZaddOptions& addition) {
   size_t at = 2;
   while (at < arguments.size() && addition.parse_option(arguments[at])) {
     ++at;
@@ -26,14 +27,14 @@ size_t read_addition(Arguments arguments, Addition& addition) {
 }
 
 void zadd_keys(Arguments arguments, KeyUses& uses) {
-  Addition addition;
+  ZaddOptions addition;
   read_addition(arguments, addition);
   uses.push_back({arguments[1], addition.increments ? kReadWrite : rights::kWrite});
 }
 
 template <bool kIncrements>
 void zadd(Call& call) {
-  Addition addition{.increments = kIncrements};
+  ZaddOptions addition{.increments = kIncrements};
   size_t at = read_addition(call.arguments, addition);
   Call::require(at < call.size() && (call.size() - at) % 2 == 0, kSyntaxError);
   Call::require(!addition.only_new || !addition.only_old,
@@ -42,7 +43,7 @@ void zadd(Call& call) {
                 "ERR GT, LT, and/or NX options at the same time are not compatible");
   Call::require(!addition.increments || at + 2 == call.size(),
                 "ERR INCR option supports a single increment-element pair");
-  std::vector<Scored> added;
+  std::vector<ScoredMember> added;
   for (; at < call.size(); at += 2) {
     added.push_back({call[at + 1], score_at(call, at)});
     call.maybe_yield_for(call[at].size());
@@ -83,7 +84,7 @@ void zmscore(Call& call) {
   zscore(call);
 }
 
-template <End kFrom>
+template <SequenceEnd kFrom>
 void zrank(Call& call) {
   if (call.size() > 4) {
     Call::fail(wrong_arity(call.command.name));
@@ -98,11 +99,11 @@ void zrank(Call& call) {
     }
     return call.reply.null();
   }
-  const uint64_t rank = set.order.rank(Scored{call[2], *score}.row());
+  const uint64_t rank = set.order.rank(ScoredMember{call[2], *score}.row());
   if (with_score) {
     call.reply.array(2);
   }
-  write_count(call, kFrom == End::kFirst ? rank : set.count - 1 - rank);
+  write_count(call, kFrom == SequenceEnd::kFirst ? rank : set.count - 1 - rank);
   if (with_score) {
     call.reply.number(score->text());
   }
@@ -110,18 +111,18 @@ void zrank(Call& call) {
 
 // ---- ranges -------------------------------------------------------------------------------------
 
-enum class By : uint8_t { kRank, kScore, kName };
+enum class RangeKind : uint8_t { kRank, kScore, kName };
 
 // One bound of a range.
-class Bound {
+class RangeBound {
  public:
-  Bound(const Call& call, size_t at, By by, End side);
+  RangeBound(const Call& call, size_t at, RangeKind by, SequenceEnd side);
 
   // For a range by rank, index() returns the bound as the client gave it. For a range by score or
   // name, the bound splits the set in two, and rank_in() returns the number of members in the lower
   // part.
   [[nodiscard]] int64_t index() const { return index_; }
-  [[nodiscard]] uint64_t rank_in(const SortedSet& set, By by) const;
+  [[nodiscard]] uint64_t rank_in(const SortedSet& set, RangeKind by) const;
 
  private:
   int64_t index_ = 0;
@@ -130,13 +131,13 @@ class Bound {
   std::optional<std::string> cut_;
 };
 
-Bound::Bound(const Call& call, size_t at, By by, End side) {
+RangeBound::RangeBound(const Call& call, size_t at, RangeKind by, SequenceEnd side) {
   const std::string_view text = call[at];
   const bool is_open = text.starts_with('(');
-  const bool cuts_above = is_open == (side == End::kFirst);
-  if (by == By::kRank) {
+  const bool cuts_above = is_open == (side == SequenceEnd::kFirst);
+  if (by == RangeKind::kRank) {
     index_ = call.integer(at);
-  } else if (by == By::kScore) {
+  } else if (by == RangeKind::kScore) {
     const std::optional<Score> score = Score::parse(text.substr(is_open ? 1 : 0), Score::kBound);
     Call::require(score.has_value(), "ERR min or max is not a float");
     append_big_endian(read_big_endian(score->bytes()) + (cuts_above ? 1 : 0), cut_.emplace());
@@ -148,16 +149,16 @@ Bound::Bound(const Call& call, size_t at, By by, End side) {
   }
 }
 
-uint64_t Bound::rank_in(const SortedSet& set, By by) const {
+uint64_t RangeBound::rank_in(const SortedSet& set, RangeKind by) const {
   if (!cut_.has_value() || set.count == 0) {
     return set.count;
   }
-  if (by == By::kScore) {
+  if (by == RangeKind::kScore) {
     return set.order.rank(*cut_);
   }
   const Score score = Score::from_bytes(set.order.first().name());
   if (score == Score::from_bytes(set.order.last().name())) {
-    return set.order.rank(Scored{*cut_, score}.row());
+    return set.order.rank(ScoredMember{*cut_, score}.row());
   }
   // This is a lexicographical range, but the members have different scores. They are sorted by
   // score first, so the name cannot be looked up directly. The range still makes sense if the names
@@ -165,7 +166,7 @@ uint64_t Bound::rank_in(const SortedSet& set, By by) const {
   uint64_t low = 0;
   for (uint64_t high = set.count; low < high;) {
     const uint64_t middle = low + (high - low) / 2;
-    if (Scored::of_row(set.order.at_rank(middle).name()).member < *cut_) {
+    if (ScoredMember::of_row(set.order.at_rank(middle).name()).member < *cut_) {
       low = middle + 1;
     } else {
       high = middle;
@@ -178,35 +179,37 @@ uint64_t Bound::rank_in(const SortedSet& set, By by) const {
 // ZREVRANGEBYSCORE, the upper bound comes first.
 class Range {
  public:
-  Range(const Call& call, size_t at, By by, End from = End::kFirst)
+  Range(const Call& call, size_t at, RangeKind by, SequenceEnd from = SequenceEnd::kFirst)
       : by_(by),
         from_(from),
-        low_(call, at + (is_swapped() ? 1 : 0), by, End::kFirst),
-        high_(call, at + (is_swapped() ? 0 : 1), by, End::kLast) {}
+        low_(call, at + (is_swapped() ? 1 : 0), by, SequenceEnd::kFirst),
+        high_(call, at + (is_swapped() ? 0 : 1), by, SequenceEnd::kLast) {}
 
-  [[nodiscard]] Span span_in(const SortedSet& set) const {
-    if (by_ == By::kRank) {
+  [[nodiscard]] ElementRange span_in(const SortedSet& set) const {
+    if (by_ == RangeKind::kRank) {
       return span_of(low_.index(), high_.index(), set.count);
     }
     const uint64_t begin = low_.rank_in(set, by_);
     const uint64_t end = std::max(begin, high_.rank_in(set, by_));
-    return {from_ == End::kFirst ? begin : set.count - end, end - begin};
+    return {from_ == SequenceEnd::kFirst ? begin : set.count - end, end - begin};
   }
 
  private:
-  [[nodiscard]] bool is_swapped() const { return from_ == End::kLast && by_ != By::kRank; }
+  [[nodiscard]] bool is_swapped() const {
+    return from_ == SequenceEnd::kLast && by_ != RangeKind::kRank;
+  }
 
-  By by_;
-  End from_;
-  Bound low_;
-  Bound high_;
+  RangeKind by_;
+  SequenceEnd from_;
+  RangeBound low_;
+  RangeBound high_;
 };
 
 // The options of ZRANGE. For older commands such as ZREVRANGEBYSCORE, the command's name determines
 // `by` and `from`.
 struct RangeOptions {
-  std::optional<By> by = {};
-  std::optional<End> from = {};
+  std::optional<RangeKind> by = {};
+  std::optional<SequenceEnd> from = {};
   bool with_scores = false;
   int64_t offset = 0;
   int64_t limit = -1;
@@ -222,19 +225,19 @@ void RangeOptions::read(const Call& call, size_t at) {
       offset = call.integer(++at);
       limit = call.integer(++at);
     } else if (call.is(at, "rev") && !from.has_value()) {
-      from = End::kLast;
+      from = SequenceEnd::kLast;
     } else {
       Call::require(!by.has_value() && (call.is(at, "bylex") || call.is(at, "byscore")),
                     kSyntaxError);
-      by = call.is(at, "bylex") ? By::kName : By::kScore;
+      by = call.is(at, "bylex") ? RangeKind::kName : RangeKind::kScore;
     }
   }
-  by = by.value_or(By::kRank);
-  from = from.value_or(End::kFirst);
+  by = by.value_or(RangeKind::kRank);
+  from = from.value_or(SequenceEnd::kFirst);
   Call::require(
-      limit == -1 || by != By::kRank,
+      limit == -1 || by != RangeKind::kRank,
       "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX");
-  Call::require(!with_scores || by != By::kName,
+  Call::require(!with_scores || by != RangeKind::kName,
                 "ERR syntax error, WITHSCORES not supported in combination with BYLEX");
 }
 
@@ -245,8 +248,8 @@ void select_range(Call& call, RangeOptions options) {
   const Range range(call, key_at + 1, *options.by, *options.from);
   call.count_lookups(1);
   const SortedSet set(call, call[key_at]);
-  Span span = range.span_in(set);
-  if (options.by != By::kRank) {
+  ElementRange span = range.span_in(set);
+  if (options.by != RangeKind::kRank) {
     // A negative offset skips everything, and a negative limit means no limit.
     const uint64_t offset = std::min(static_cast<uint64_t>(options.offset), span.count);
     span = {span.skip + offset,
@@ -254,35 +257,35 @@ void select_range(Call& call, RangeOptions options) {
   }
   if (stores) {
     SortedSet result(call, call[1], Collection::kReplace);
-    walk_members(set, *options.from, span, [&](Scored scored) { result.put(scored); });
+    walk_members(set, *options.from, span, [&](ScoredMember scored) { result.put(scored); });
     return store_result(call, result, call.command.name);
   }
   const MemberList list(call.reply, span.count, options.with_scores);
-  walk_members(set, *options.from, span, [&](Scored scored) { list.write(scored); });
+  walk_members(set, *options.from, span, [&](ScoredMember scored) { list.write(scored); });
 }
 
 void zrange(Call& call) { select_range(call, {}); }
 
-template <By kBy, End kFrom>
+template <RangeKind kBy, SequenceEnd kFrom>
 void zrangeby(Call& call) {
   select_range(call, {.by = kBy, .from = kFrom});
 }
 
-template <By kBy>
+template <RangeKind kBy>
 void zcount(Call& call) {
   const Range range(call, 2, kBy);
   write_count(call, range.span_in(SortedSet(call, call[1])).count);
 }
 
-template <By kBy>
+template <RangeKind kBy>
 void zremrange(Call& call) {
   const Range range(call, 2, kBy);
   SortedSet set(call, call[1]);
-  const Span span = range.span_in(set);
+  const ElementRange span = range.span_in(set);
   if (span.count == set.count) {
     set.count = 0;  // removes the key; its rows are freed in the background
   } else {
-    walk_members(set, End::kFirst, span, [&](Scored scored) { set.erase(scored); });
+    walk_members(set, SequenceEnd::kFirst, span, [&](ScoredMember scored) { set.erase(scored); });
   }
   if (span.count > 0) {
     finish(call, set, Event::kSortedSet, call.command.name);
@@ -293,9 +296,9 @@ void zremrange(Call& call) {
 // ---- pops ---------------------------------------------------------------------------------------
 
 // Pops members and writes each with its score. The caller writes the array header.
-void pop_members(Call& call, SortedSet& set, const Pop& pop, bool as_pairs) {
+void pop_members(Call& call, SortedSet& set, const PopArguments& pop, bool as_pairs) {
   std::vector<std::string> unacked;
-  walk_members(set, pop.end, {0, pop.count.value_or(1)}, [&](Scored scored) {
+  walk_members(set, pop.end, {0, pop.count.value_or(1)}, [&](ScoredMember scored) {
     if (as_pairs) {
       call.reply.array(2);
     }
@@ -307,7 +310,7 @@ void pop_members(Call& call, SortedSet& set, const Pop& pop, bool as_pairs) {
     }
     set.erase(scored);
   });
-  finish(call, set, Event::kSortedSet, pop.end == End::kFirst ? "zpopmin" : "zpopmax");
+  finish(call, set, Event::kSortedSet, pop.end == SequenceEnd::kFirst ? "zpopmin" : "zpopmax");
   if (!unacked.empty()) {
     std::vector<std::string_view> words = {"zadd", set.key(), "nx"};
     words.insert(words.end(), unacked.begin(), unacked.end());
@@ -315,7 +318,7 @@ void pop_members(Call& call, SortedSet& set, const Pop& pop, bool as_pairs) {
   }
 }
 
-template <End kEnd>
+template <SequenceEnd kEnd>
 void zpop(Call& call) {
   Call::require(call.size() <= 3, kSyntaxError);
   const uint64_t max = call.size() == 3 ? at_least(call, 2, 0, kNotPositive) : 1;
@@ -328,7 +331,7 @@ void zpop(Call& call) {
   }
 }
 
-void pop_any_set(Call& call, const Pop& pop) {
+void pop_any_set(Call& call, const PopArguments& pop) {
   if (const std::optional<std::string_view> key = pop.choose_key(call)) {
     SortedSet set(call, *key);
     call.reply.array(pop.count.has_value() ? 2 : 3);
@@ -340,12 +343,12 @@ void pop_any_set(Call& call, const Pop& pop) {
   }
 }
 
-template <End kEnd>
+template <SequenceEnd kEnd>
 void bzpop(Call& call) {
-  pop_any_set(call, Pop::blocking(call, kEnd));
+  pop_any_set(call, PopArguments::blocking(call, kEnd));
 }
 
-void zmpop(Call& call) { pop_any_set(call, Pop::multiple(call, "min", "max")); }
+void zmpop(Call& call) { pop_any_set(call, PopArguments::multiple(call, "min", "max")); }
 
 // ---- samples and scans --------------------------------------------------------------------------
 
@@ -363,11 +366,11 @@ void zrandmember(Call& call) {
     if (ranks.empty()) {
       return call.reply.null();
     }
-    return call.reply.bulk(Scored::of_row(set.order.at_rank(ranks[0]).name()).member);
+    return call.reply.bulk(ScoredMember::of_row(set.order.at_rank(ranks[0]).name()).member);
   }
   const MemberList list(call.reply, ranks.size(), with_scores);
   for (const uint64_t rank : ranks) {
-    list.write(Scored::of_row(set.order.at_rank(rank).name()));
+    list.write(ScoredMember::of_row(set.order.at_rank(rank).name()));
   }
 }
 
@@ -384,9 +387,9 @@ void zscan(Call& call) {
   const ScanOptions options = scan_options(call, 3, false);
   call.reply.array(2);
   call.reply.bulk("0");
-  const Reply::Mark mark = call.reply.mark();
+  const Reply::Savepoint mark = call.reply.mark();
   size_t count = 0;
-  walk_members(set, End::kFirst, {0, set.count}, [&](Scored scored) {
+  walk_members(set, SequenceEnd::kFirst, {0, set.count}, [&](ScoredMember scored) {
     if (options.pattern.matches(scored.member)) {
       call.reply.field(scored.member, scored.score.text());
       count += 2;
@@ -426,47 +429,50 @@ constexpr Command kSortedSetCommands[] = {
     {"zmscore", -3, kReadFast, kOneKey, kSorted, "6.2.0", kLevel1,
      "Returns the scores of several members of a sorted set.", zmscore},
     {"zrank", -3, kReadFast, kOneKey, kSorted, "2.0.0", kLevel1,
-     "Returns the rank of a member in a sorted set, by ascending score.", zrank<End::kFirst>},
+     "Returns the rank of a member in a sorted set, by ascending score.",
+     zrank<SequenceEnd::kFirst>},
     {"zrevrank", -3, kReadFast, kOneKey, kSorted, "2.0.0", kLevel1,
-     "Returns the rank of a member in a sorted set, by descending score.", zrank<End::kLast>},
+     "Returns the rank of a member in a sorted set, by descending score.",
+     zrank<SequenceEnd::kLast>},
     {"zrange", -4, kReadOnly, kOneKey, kSorted, "1.2.0", kLevel1,
      "Returns the members of a sorted set in a rank, score or lexicographical range.", zrange},
     {"zrangestore", -5, kStore | kBlind, kTargetAndSource, kSorted, "6.2.0", kLevel1,
      "Like ZRANGE, but stores the result in a key.", zrange},
     {"zrevrange", -4, kReadOnly, kOneKey, kSorted, "1.2.0", kLevel1,
      "Returns the members in a range of ranks, highest score first.",
-     zrangeby<By::kRank, End::kLast>},
+     zrangeby<RangeKind::kRank, SequenceEnd::kLast>},
     {"zrangebyscore", -4, kReadOnly, kOneKey, kSorted, "1.0.5", kLevel1,
      "Returns the members in a range of scores, lowest score first.",
-     zrangeby<By::kScore, End::kFirst>},
+     zrangeby<RangeKind::kScore, SequenceEnd::kFirst>},
     {"zrevrangebyscore", -4, kReadOnly, kOneKey, kSorted, "2.2.0", kLevel1,
      "Returns the members in a range of scores, highest score first.",
-     zrangeby<By::kScore, End::kLast>},
+     zrangeby<RangeKind::kScore, SequenceEnd::kLast>},
     {"zrangebylex", -4, kReadOnly, kOneKey, kSorted, "2.8.9", kLevel1,
-     "Returns the members in a lexicographical range.", zrangeby<By::kName, End::kFirst>},
+     "Returns the members in a lexicographical range.",
+     zrangeby<RangeKind::kName, SequenceEnd::kFirst>},
     {"zrevrangebylex", -4, kReadOnly, kOneKey, kSorted, "2.8.9", kLevel1,
      "Returns the members in a lexicographical range, in reverse order.",
-     zrangeby<By::kName, End::kLast>},
+     zrangeby<RangeKind::kName, SequenceEnd::kLast>},
     {"zcount", 4, kReadFast, kOneKey, kSorted, "2.0.0", kLevel1,
-     "Counts the members in a range of scores.", zcount<By::kScore>},
+     "Counts the members in a range of scores.", zcount<RangeKind::kScore>},
     {"zlexcount", 4, kReadFast, kOneKey, kSorted, "2.8.9", kLevel1,
-     "Counts the members in a lexicographical range.", zcount<By::kName>},
+     "Counts the members in a lexicographical range.", zcount<RangeKind::kName>},
     {"zremrangebyrank", 4, kWrite | kBlind, kOneKey, kSorted, "2.0.0", kLevel1,
-     "Removes the members in a range of ranks.", zremrange<By::kRank>},
+     "Removes the members in a range of ranks.", zremrange<RangeKind::kRank>},
     {"zremrangebyscore", 4, kWrite | kBlind, kOneKey, kSorted, "1.2.0", kLevel1,
-     "Removes the members in a range of scores.", zremrange<By::kScore>},
+     "Removes the members in a range of scores.", zremrange<RangeKind::kScore>},
     {"zremrangebylex", 4, kWrite | kBlind, kOneKey, kSorted, "2.8.9", kLevel1,
-     "Removes the members in a lexicographical range.", zremrange<By::kName>},
+     "Removes the members in a lexicographical range.", zremrange<RangeKind::kName>},
     {"zpopmin", -2, kWrite | kFast, kOneKey, kSorted, "5.0.0", kLevel1,
-     "Removes and returns the members with the lowest scores.", zpop<End::kFirst>},
+     "Removes and returns the members with the lowest scores.", zpop<SequenceEnd::kFirst>},
     {"zpopmax", -2, kWrite | kFast, kOneKey, kSorted, "5.0.0", kLevel1,
-     "Removes and returns the members with the highest scores.", zpop<End::kLast>},
+     "Removes and returns the members with the highest scores.", zpop<SequenceEnd::kLast>},
     {"bzpopmin", -3, kWaitsFast, kKeysBeforeTimeout, kSorted, "5.0.0", kLevel1,
      "Pops the lowest-scoring member of the first non-empty sorted set. Blocks if all are empty.",
-     bzpop<End::kFirst>},
+     bzpop<SequenceEnd::kFirst>},
     {"bzpopmax", -3, kWaitsFast, kKeysBeforeTimeout, kSorted, "5.0.0", kLevel1,
      "Pops the highest-scoring member of the first non-empty sorted set. Blocks if all are empty.",
-     bzpop<End::kLast>},
+     bzpop<SequenceEnd::kLast>},
     {"zmpop", -4, kWrite, kPoppedKeys, kSorted, "7.0.0", kLevel1,
      "Pops the lowest- or highest-scoring members of the first non-empty sorted set.", zmpop},
     {"bzmpop", -5, kWrite | kBlocking, kPoppedKeysAfterTimeout, kSorted, "7.0.0", kLevel1,

@@ -113,13 +113,13 @@ EntryId id_or_bound_of(std::string_view text, uint64_t sequence) {
   return id_of(text, sequence);
 }
 
-EntryId bound_of(std::string_view text, End side) {
-  const uint64_t sequence = side == End::kFirst ? 0 : UINT64_MAX;
+EntryId bound_of(std::string_view text, SequenceEnd side) {
+  const uint64_t sequence = side == SequenceEnd::kFirst ? 0 : UINT64_MAX;
   if (!text.starts_with('(')) {
     return id_or_bound_of(text, sequence);
   }
   const EntryId id = id_of(text.substr(1), sequence);
-  if (side == End::kFirst) {
+  if (side == SequenceEnd::kFirst) {
     Call::require(id != kGreatestId, "ERR invalid start ID for the interval");
     return id.next();
   }
@@ -180,7 +180,7 @@ std::vector<Entry> Stream::decode(std::string_view block) const {
   return entries;
 }
 
-void Stream::replace(const Rows::Cursor& row, std::span<const Entry> entries) {
+void Stream::replace(const CollectionRows::Cursor& row, std::span<const Entry> entries) {
   std::string block;
   for (const Entry& entry : entries) {
     append_entry(entry, block.empty() ? nullptr : &entries.front(), block);
@@ -203,7 +203,7 @@ void Stream::replace(const Rows::Cursor& row, std::span<const Entry> entries) {
 }
 
 bool Stream::erase(EntryId id) {
-  const Rows::Cursor row = blocks_.at_or_after(id.row());
+  const CollectionRows::Cursor row = blocks_.at_or_after(id.row());
   std::vector<Entry> entries = decode(row.valid() ? row.value() : last_block_);
   if (std::erase_if(entries, [id](const Entry& entry) { return entry.id == id; }) == 0) {
     return false;
@@ -216,7 +216,7 @@ bool Stream::erase(EntryId id) {
 uint64_t Stream::trim(uint64_t max, std::optional<EntryId> kept) {
   uint64_t removed = 0;
   for (bool was_emptied = true; was_emptied && removed < max && count > 0;) {
-    const Rows::Cursor row = blocks_.first();
+    const CollectionRows::Cursor row = blocks_.first();
     const std::vector<Entry> entries = decode(row.valid() ? row.value() : last_block_);
     size_t old = 0;
     while (old < entries.size() && removed + old < max &&
@@ -247,40 +247,40 @@ void Stream::save_changes() {
   }
 }
 
-EntryId Stream::id_at(End end) const {
+EntryId Stream::id_at(SequenceEnd end) const {
   if (count == 0) {
     return kLeastId;
   }
-  if (end == End::kLast) {
+  if (end == SequenceEnd::kLast) {
     if (last_block_.empty()) {
       return EntryId::of_row(blocks_.last().name());
     }
     return decode(last_block_).back().id;
   }
-  const Rows::Cursor row = blocks_.first();
+  const CollectionRows::Cursor row = blocks_.first();
   Reader reader(row.valid() ? row.value() : last_block_);
   return read_id(reader);
 }
 
 bool Stream::has_holes_from(EntryId id) const {
   return count > 0 && greatest_deleted_id != kLeastId && id <= greatest_deleted_id &&
-         id_at(End::kFirst) <= greatest_deleted_id;
+         id_at(SequenceEnd::kFirst) <= greatest_deleted_id;
 }
 
 uint64_t Stream::added_until(EntryId id) const {
   if (added == 0 || id == last_id || (count == 0 && id < last_id)) {
     return added;
   }
-  const EntryId first = id_at(End::kFirst);
+  const EntryId first = id_at(SequenceEnd::kFirst);
   if (id > last_id || id > first || greatest_deleted_id >= first) {
     return kUnknown;
   }
   return added - count + (id == first ? 1 : 0);
 }
 
-void Stream::for_each(EntryId first, EntryId last, End from,
+void Stream::for_each(EntryId first, EntryId last, SequenceEnd from,
                       const std::function<bool(const Entry&)>& visit) const {
-  const bool ascends = from == End::kFirst;
+  const bool ascends = from == SequenceEnd::kFirst;
   // Returns false if the iteration is over: the range ends in this block, or `visit` returned
   // false. `block` is a copy, because `visit` may change the table.
   const auto visit_block = [&](const std::string& block) {
@@ -293,7 +293,7 @@ void Stream::for_each(EntryId first, EntryId last, End from,
       return (!is_wanted || visit(entry)) && (ascends ? entry.id < last : entry.id > first);
     });
   };
-  Rows::Cursor row = blocks_.at_or_after((ascends ? first : last).row());
+  CollectionRows::Cursor row = blocks_.at_or_after((ascends ? first : last).row());
   if (!ascends && !row.valid()) {
     if (!visit_block(last_block_)) {
       return;
@@ -311,7 +311,7 @@ void Stream::for_each(EntryId first, EntryId last, End from,
 }
 
 bool Stream::has(EntryId id) const {
-  const Rows::Cursor row = blocks_.at_or_after(id.row());
+  const CollectionRows::Cursor row = blocks_.at_or_after(id.row());
   const std::vector<Entry> entries = decode(row.valid() ? row.value() : last_block_);
   return std::ranges::find(entries, id, &Entry::id) != entries.end();
 }
@@ -337,15 +337,15 @@ void Stream::write_entry(const Entry& entry) const {
 
 bool Stream::write_entry(EntryId id) const {
   bool is_found = false;
-  for_each(id, id, End::kFirst, [&](const Entry& entry) {
+  for_each(id, id, SequenceEnd::kFirst, [&](const Entry& entry) {
     write_entry(entry);
     return is_found = true;
   });
   return is_found;
 }
 
-void Stream::write_entries(EntryId first, EntryId last, uint64_t max, End from) const {
-  const Reply::Mark mark = call().reply.mark();
+void Stream::write_entries(EntryId first, EntryId last, uint64_t max, SequenceEnd from) const {
+  const Reply::Savepoint mark = call().reply.mark();
   uint64_t written = 0;
   for_each(first, last, from, [&](const Entry& entry) {
     write_entry(entry);
@@ -356,7 +356,7 @@ void Stream::write_entries(EntryId first, EntryId last, uint64_t max, End from) 
 
 // ---- groups -------------------------------------------------------------------------------------
 
-Group::Group(Stream& stream, std::string_view name)
+ConsumerGroup::ConsumerGroup(Stream& stream, std::string_view name)
     : consumers(stream.rows(tag_with("c", name))),
       pending(stream.rows(tag_with("p", name))),
       stream_(stream),
@@ -369,7 +369,7 @@ Group::Group(Stream& stream, std::string_view name)
   }
 }
 
-void Group::save() {
+void ConsumerGroup::save() {
   require_short(name_);
   std::string value;
   Writer writer(value);
@@ -378,17 +378,17 @@ void Group::save() {
   stream_.groups.put(name_, value);
 }
 
-void Group::destroy() {
+void ConsumerGroup::destroy() {
   for (const char* const tag : {"c", "p", "q"}) {
-    const Rows rows = stream_.rows(tag_with(tag, name_));
-    for (Rows::Cursor at = rows.first(); at.valid(); at.next()) {
+    const CollectionRows rows = stream_.rows(tag_with(tag, name_));
+    for (CollectionRows::Cursor at = rows.first(); at.valid(); at.next()) {
       rows.erase(at.name());
     }
   }
   stream_.groups.erase(name_);
 }
 
-ConsumerTimes Group::times_of(std::string_view consumer) const {
+ConsumerTimes ConsumerGroup::times_of(std::string_view consumer) const {
   const std::optional<std::string_view> value = consumers.find(consumer);
   if (!value.has_value()) {
     return ConsumerTimes();
@@ -396,7 +396,7 @@ ConsumerTimes Group::times_of(std::string_view consumer) const {
   return ConsumerTimes::of_row(*value);
 }
 
-void Group::see(std::string_view consumer, bool is_active) const {
+void ConsumerGroup::see(std::string_view consumer, bool is_active) const {
   require_short(consumer);
   const int64_t now = stream_.call().now().millis();
   std::string value;
@@ -408,7 +408,7 @@ void Group::see(std::string_view consumer, bool is_active) const {
   }
 }
 
-void Group::note_empty_poll(std::string_view consumer) const {
+void ConsumerGroup::note_empty_poll(std::string_view consumer) const {
   constexpr int64_t kIntervalMillis = 1'000;
   const Call& call = stream_.call();
   if (const int64_t seen = times_of(consumer).seen_millis;
@@ -426,9 +426,9 @@ void Group::note_empty_poll(std::string_view consumer) const {
   }
 }
 
-uint64_t Group::remove(std::string_view consumer) const {
+uint64_t ConsumerGroup::remove(std::string_view consumer) const {
   uint64_t count = 0;
-  for (Rows::Cursor at = pending_of(consumer).first(); at.valid(); at.next()) {
+  for (CollectionRows::Cursor at = pending_of(consumer).first(); at.valid(); at.next()) {
     if (acknowledge(EntryId::of_row(at.name()))) {
       ++count;
     }
@@ -437,9 +437,9 @@ uint64_t Group::remove(std::string_view consumer) const {
   return count;
 }
 
-void Group::assign(EntryId id, const Pending& to) const {
+void ConsumerGroup::assign(EntryId id, const PendingEntry& to) const {
   const std::string row = id.row();
-  if (const std::optional<Pending> old = find(id);
+  if (const std::optional<PendingEntry> old = find(id);
       !old.has_value() || old->consumer != to.consumer) {
     if (old.has_value()) {
       pending_of(old->consumer).erase(row);
@@ -454,8 +454,8 @@ void Group::assign(EntryId id, const Pending& to) const {
   pending.put(row, value);
 }
 
-bool Group::acknowledge(EntryId id) const {
-  const std::optional<Pending> old = find(id);
+bool ConsumerGroup::acknowledge(EntryId id) const {
+  const std::optional<PendingEntry> old = find(id);
   if (old.has_value()) {
     pending.erase(id.row());
     pending_of(old->consumer).erase(id.row());
@@ -463,11 +463,12 @@ bool Group::acknowledge(EntryId id) const {
   return old.has_value();
 }
 
-void Group::advance(EntryId id, bool is_first) {
+void ConsumerGroup::advance(EntryId id, bool is_first) {
   // Incrementing the group's entries-read counter is only correct if this step skips no deleted
   // entry; otherwise the counter must be recomputed.
   const auto may_skip_entries = [&] {
-    return (is_first && last_id < stream_.id_at(End::kFirst)) || stream_.has_holes_from(last_id);
+    return (is_first && last_id < stream_.id_at(SequenceEnd::kFirst)) ||
+           stream_.has_holes_from(last_id);
   };
   if (read != Stream::kUnknown && !may_skip_entries()) {
     ++read;
@@ -477,23 +478,23 @@ void Group::advance(EntryId id, bool is_first) {
   last_id = id;
 }
 
-std::optional<Pending> Group::find(EntryId id) const {
+std::optional<PendingEntry> ConsumerGroup::find(EntryId id) const {
   const std::optional<std::string_view> value = pending.find(id.row());
   if (!value.has_value()) {
     return std::nullopt;
   }
   Reader reader(*value);
-  return Pending{std::string(reader.bytes()), static_cast<int64_t>(reader.varint()),
-                 reader.varint()};
+  return PendingEntry{std::string(reader.bytes()), static_cast<int64_t>(reader.varint()),
+                      reader.varint()};
 }
 
-Rows Group::pending_of(std::string_view consumer) const {
+CollectionRows ConsumerGroup::pending_of(std::string_view consumer) const {
   return stream_.rows(tag_with(tag_with("q", name_), consumer));
 }
 
-std::optional<uint64_t> Group::lag() const {
+std::optional<uint64_t> ConsumerGroup::lag() const {
   if (stream_.count == 0 ||
-      std::max(last_id, stream_.greatest_deleted_id) < stream_.id_at(End::kFirst)) {
+      std::max(last_id, stream_.greatest_deleted_id) < stream_.id_at(SequenceEnd::kFirst)) {
     return stream_.count;
   }
   const bool is_counted =

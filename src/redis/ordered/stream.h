@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Stream: a Redis stream, whose entries are sorted by id. Group: a consumer group, with its
+// Stream: a Redis stream, whose entries are sorted by id. ConsumerGroup: a consumer group, with its
 // consumers and its pending entries (delivered, but not yet acknowledged).
 //
 // Entries are stored in blocks of a few consecutive entries. The key's own value (the head) holds
@@ -61,7 +61,7 @@ inline constexpr EntryId kGreatestId = {UINT64_MAX, UINT64_MAX};
 // Like id_of(), but also accepts "-" and "+" for the smallest and the largest id.
 [[nodiscard]] EntryId id_or_bound_of(std::string_view text, uint64_t sequence = 0);
 // Parses the first or last id of a range. A "(" before the id makes the bound exclusive.
-[[nodiscard]] EntryId bound_of(std::string_view text, End side);
+[[nodiscard]] EntryId bound_of(std::string_view text, SequenceEnd side);
 
 // An entry of a stream. `names` and `values` are sequences of length-prefixed strings, and point
 // into the block from which the entry was decoded.
@@ -91,7 +91,7 @@ class Stream : public Collection {
   void save_changes();
 
   // Returns the id of the first or last entry, or kLeastId if the stream is empty.
-  [[nodiscard]] EntryId id_at(End end) const;
+  [[nodiscard]] EntryId id_at(SequenceEnd end) const;
   // True if the stream has a gap at or after `id`. A gap is an entry that was deleted with XDEL and
   // is newer than the stream's first entry. A gap makes a consumer group's entries-read counter
   // unreliable.
@@ -101,8 +101,9 @@ class Stream : public Collection {
   [[nodiscard]] uint64_t added_until(EntryId id) const;
 
   // Visits the entries with ids from `first` to `last`, until `visit` returns false. The order is
-  // descending if `from` is End::kLast. `visit` may change consumer groups, but not the entries.
-  void for_each(EntryId first, EntryId last, End from,
+  // descending if `from` is SequenceEnd::kLast. `visit` may change consumer groups, but not the
+  // entries.
+  void for_each(EntryId first, EntryId last, SequenceEnd from,
                 const std::function<bool(const Entry&)>& visit) const;
   [[nodiscard]] bool has(EntryId id) const;
 
@@ -112,28 +113,29 @@ class Stream : public Collection {
   bool write_entry(EntryId id) const;
   // Writes up to `max` entries with ids from `first` to `last` to the reply, as an array.
   // REQUIRES: `max` > 0 if the range has any entries.
-  void write_entries(EntryId first, EntryId last, uint64_t max, End from = End::kFirst) const;
+  void write_entries(EntryId first, EntryId last, uint64_t max,
+                     SequenceEnd from = SequenceEnd::kFirst) const;
 
-  const Rows groups = rows("g");
+  const CollectionRows groups = rows("g");
   EntryId last_id;
   EntryId greatest_deleted_id;
   uint64_t added = 0;
 
  private:
-  friend class Group;
+  friend class ConsumerGroup;
   [[nodiscard]] std::vector<Entry> decode(std::string_view block) const;
   // Entries are stored in blocks, each in its own table record (row). This replaces the contents of
   // the block at `row` with `entries`. An invalid cursor stands for the newest block (last_block_),
   // which is stored in the key's own value.
-  void replace(const Rows::Cursor& row, std::span<const Entry> entries);
+  void replace(const CollectionRows::Cursor& row, std::span<const Entry> entries);
 
-  const Rows blocks_ = rows("e");
+  const CollectionRows blocks_ = rows("e");
   std::string last_block_;
   uint64_t saved_revision_;
 };
 
 // An entry that was delivered to a consumer and not yet acknowledged.
-struct Pending {
+struct PendingEntry {
   std::string consumer;
   int64_t delivered_millis = 0;
   uint64_t deliveries = 1;
@@ -151,9 +153,9 @@ struct ConsumerTimes {
 
 // A consumer group. Its data is stored as part of the stream, so call Stream::save_changes() after
 // changing a group.
-class Group {
+class ConsumerGroup {
  public:
-  Group(Stream& stream, std::string_view name);
+  ConsumerGroup(Stream& stream, std::string_view name);
 
   // Stores the last delivered id and the entries-read counter. Creates the group if it is new.
   void save();
@@ -167,7 +169,7 @@ class Group {
   // Removes a consumer and its pending entries, and returns the number of those entries.
   uint64_t remove(std::string_view consumer) const;
   // Adds an entry to the pending list, or reassigns it.
-  void assign(EntryId id, const Pending& to) const;
+  void assign(EntryId id, const PendingEntry& to) const;
   // Returns false if the entry was not pending.
   bool acknowledge(EntryId id) const;
   // Sets the group's last delivered id to `id`, and updates its entries-read counter. `is_first` is
@@ -175,14 +177,14 @@ class Group {
   void advance(EntryId id, bool is_first);
 
   [[nodiscard]] bool found() const { return found_; }
-  [[nodiscard]] std::optional<Pending> find(EntryId id) const;
+  [[nodiscard]] std::optional<PendingEntry> find(EntryId id) const;
   // Returns the rows that list the pending entries of one consumer. Each row's name is an entry id.
-  [[nodiscard]] Rows pending_of(std::string_view consumer) const;
+  [[nodiscard]] CollectionRows pending_of(std::string_view consumer) const;
   // The number of entries that are yet to be delivered, if it can be determined.
   [[nodiscard]] std::optional<uint64_t> lag() const;
 
-  const Rows consumers;
-  const Rows pending;
+  const CollectionRows consumers;
+  const CollectionRows pending;
   EntryId last_id;
   uint64_t read = Stream::kUnknown;  // "entries-read" of XINFO GROUPS
 

@@ -20,7 +20,7 @@ void finish_stream(Call& call, Stream& stream, std::string_view event) {
 // The trimming options of XADD and XTRIM. With "~", Redis only removes whole blocks of entries. We
 // trim exactly, so that the result does not depend on our encoding; "~" only limits how many
 // entries one command removes.
-class Trim {
+class TrimOptions {
  public:
   // Parses MAXLEN, MINID or LIMIT at argument `at`, and advances `at` past the option's value.
   // Returns false if no such option begins there.
@@ -39,7 +39,7 @@ class Trim {
   std::optional<uint64_t> limit_;  // 0: none
 };
 
-bool Trim::read(const Call& call, size_t& at) {
+bool TrimOptions::read(const Call& call, size_t& at) {
   const bool by_count = call.is(at, "maxlen");
   if (at + 1 >= call.size() || !(by_count || call.is(at, "minid") || call.is(at, "limit"))) {
     return false;
@@ -64,7 +64,7 @@ bool Trim::read(const Call& call, size_t& at) {
   return true;
 }
 
-void Trim::check(bool is_required) const {
+void TrimOptions::check(bool is_required) const {
   Call::require(is_given_ || limit_.value_or(0) == 0,
                 "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy");
   Call::require(is_given_ || !is_required,
@@ -73,7 +73,7 @@ void Trim::check(bool is_required) const {
                 "ERR syntax error, LIMIT cannot be used without the special ~ option");
 }
 
-uint64_t Trim::run(Stream& stream) const {
+uint64_t TrimOptions::run(Stream& stream) const {
   const bool is_by_id = least_id_ != kLeastId;
   uint64_t max = is_by_id ? stream.count : stream.count - std::min(stream.count, count_max_);
   if (is_rough_ && limit_ != 0) {
@@ -83,7 +83,7 @@ uint64_t Trim::run(Stream& stream) const {
 }
 
 void xadd(Call& call) {
-  Trim trim;
+  TrimOptions trim;
   bool creates = true;
   size_t at = 2;
   for (bool is_option = true; is_option;) {
@@ -126,7 +126,7 @@ void xadd(Call& call) {
 }
 
 void xtrim(Call& call) {
-  Trim trim;
+  TrimOptions trim;
   for (size_t at = 2; at < call.size();) {
     Call::require(trim.read(call, at), kSyntaxError);
   }
@@ -173,7 +173,7 @@ void xsetid(Call& call) {
   Call::require(stream.found(), kNoSuchKey);
   Call::require(id >= stream.greatest_deleted_id,
                 "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
-  Call::require(id >= stream.id_at(End::kLast),
+  Call::require(id >= stream.id_at(SequenceEnd::kLast),
                 "ERR The ID specified in XSETID is smaller than the target stream top item");
   Call::require(
       added.value_or(stream.count) >= stream.count,
@@ -189,10 +189,10 @@ void xsetid(Call& call) {
 
 void xlen(Call& call) { write_count(call, Stream(call, call[1]).count); }
 
-template <End kFrom>
+template <SequenceEnd kFrom>
 void xrange(Call& call) {
-  const EntryId first = bound_of(call[kFrom == End::kFirst ? 2 : 3], End::kFirst);
-  const EntryId last = bound_of(call[kFrom == End::kFirst ? 3 : 2], End::kLast);
+  const EntryId first = bound_of(call[kFrom == SequenceEnd::kFirst ? 2 : 3], SequenceEnd::kFirst);
+  const EntryId last = bound_of(call[kFrom == SequenceEnd::kFirst ? 3 : 2], SequenceEnd::kLast);
   int64_t max = INT64_MAX;
   for (size_t at = 4; at < call.size(); at += 2) {
     Call::require(call.is(at, "count"), kSyntaxError);
@@ -214,7 +214,7 @@ void require_syntax(const Call& call, bool holds) {
   }
 }
 
-void require_group(const Call& call, const Group& group) {
+void require_group(const Call& call, const ConsumerGroup& group) {
   if (!group.found()) {
     Call::fail("NOGROUP No such consumer group " + in_quotes(call[3]) + " for key name " +
                in_quotes(call[2]));
@@ -224,9 +224,9 @@ void require_group(const Call& call, const Group& group) {
 // Opens the stream and the consumer group that are named in the arguments of a subcommand such as
 // XGROUP SETID.
 struct NamedGroup {
-  enum Needs : uint8_t { kNothing, kStream, kGroup };
+  enum MustExist : uint8_t { kNothing, kStream, kGroup };
 
-  NamedGroup(Call& call, Needs needs) : stream(call, call[2]), group(stream, call[3]) {
+  NamedGroup(Call& call, MustExist needs) : stream(call, call[2]), group(stream, call[3]) {
     Call::require(needs == kNothing || stream.found(),
                   "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you "
                   "may want to use the MKSTREAM option to create an empty stream automatically.");
@@ -236,13 +236,13 @@ struct NamedGroup {
   }
 
   Stream stream;
-  Group group;
+  ConsumerGroup group;
 };
 
 // XGROUP CREATE and XGROUP SETID.
 template <bool kCreates>
 void xgroup_place(Call& call) {
-  NamedGroup::Needs needs = kCreates ? NamedGroup::kStream : NamedGroup::kGroup;
+  NamedGroup::MustExist needs = kCreates ? NamedGroup::kStream : NamedGroup::kGroup;
   int64_t read = -1;
   for (size_t at = 5; at < call.size(); ++at) {
     if (kCreates && call.is(at, "mkstream")) {
@@ -300,13 +300,13 @@ void xgroup_delconsumer(Call& call) {
 // ---- XINFO --------------------------------------------------------------------------------------
 
 // Writes an array to the reply, by calling `write` for each of the first `max` records in `rows`.
-void write_rows(Call& call, const Rows& rows, uint64_t max, const auto& write) {
+void write_rows(Call& call, const CollectionRows& rows, uint64_t max, const auto& write) {
   const uint64_t count = std::min(rows.size(), max);
   call.reply.array(count);
-  walk(rows, End::kFirst, {0, count}, write);
+  walk(rows, SequenceEnd::kFirst, {0, count}, write);
 }
 
-void write_progress(Call& call, const Group& group) {
+void write_progress(Call& call, const ConsumerGroup& group) {
   call.reply.field("last-delivered-id", group.last_id.text());
   call.reply.bulk("entries-read");
   if (group.read == Stream::kUnknown) {
@@ -325,14 +325,14 @@ void write_progress(Call& call, const Group& group) {
 
 // Writes the fields "pel-count" and "pending" of XINFO STREAM FULL, for a whole group or for one of
 // its consumers.
-void write_pending(Call& call, const Group& group, std::optional<std::string_view> consumer,
+void write_pending(Call& call, const ConsumerGroup& group, std::optional<std::string_view> consumer,
                    uint64_t max) {
-  const Rows rows = consumer.has_value() ? group.pending_of(*consumer) : group.pending;
+  const CollectionRows rows = consumer.has_value() ? group.pending_of(*consumer) : group.pending;
   call.reply.field("pel-count", rows.size());
   call.reply.bulk("pending");
-  write_rows(call, rows, max, [&](const Rows::Cursor& at) {
+  write_rows(call, rows, max, [&](const CollectionRows::Cursor& at) {
     const EntryId id = EntryId::of_row(at.name());
-    const Pending pending = group.find(id).value();
+    const PendingEntry pending = group.find(id).value();
     call.reply.array(consumer.has_value() ? 3 : 4);
     call.reply.bulk(id.text());
     if (!consumer.has_value()) {
@@ -344,13 +344,13 @@ void write_pending(Call& call, const Group& group, std::optional<std::string_vie
 }
 
 void write_whole_group(Call& call, Stream& stream, std::string_view name, uint64_t max) {
-  const Group group(stream, name);
+  const ConsumerGroup group(stream, name);
   call.reply.map(7);
   call.reply.field("name", name);
   write_progress(call, group);
   write_pending(call, group, std::nullopt, max);
   call.reply.bulk("consumers");
-  write_rows(call, group.consumers, UINT64_MAX, [&](const Rows::Cursor& at) {
+  write_rows(call, group.consumers, UINT64_MAX, [&](const CollectionRows::Cursor& at) {
     const ConsumerTimes times = ConsumerTimes::of_row(at.value());
     call.reply.map(5);
     call.reply.field("name", at.name());
@@ -385,18 +385,18 @@ void xinfo_stream(Call& call) {
   reply.field("last-generated-id", stream.last_id.text());
   reply.field("max-deleted-entry-id", stream.greatest_deleted_id.text());
   reply.field("entries-added", stream.added);
-  reply.field("recorded-first-entry-id", stream.id_at(End::kFirst).text());
+  reply.field("recorded-first-entry-id", stream.id_at(SequenceEnd::kFirst).text());
   if (is_full) {
     reply.bulk("entries");
     stream.write_entries(kLeastId, kGreatestId, max);
     reply.bulk("groups");
-    return write_rows(call, stream.groups, UINT64_MAX, [&](const Rows::Cursor& at) {
+    return write_rows(call, stream.groups, UINT64_MAX, [&](const CollectionRows::Cursor& at) {
       write_whole_group(call, stream, at.name(), max);
     });
   }
   reply.field("groups", stream.groups.size());
-  for (const End end : {End::kFirst, End::kLast}) {
-    reply.bulk(end == End::kFirst ? "first-entry" : "last-entry");
+  for (const SequenceEnd end : {SequenceEnd::kFirst, SequenceEnd::kLast}) {
+    reply.bulk(end == SequenceEnd::kFirst ? "first-entry" : "last-entry");
     if (!stream.write_entry(stream.id_at(end))) {
       reply.null();
     }
@@ -406,8 +406,8 @@ void xinfo_stream(Call& call) {
 void xinfo_groups(Call& call) {
   Stream stream(call, call[2]);
   Call::require(stream.found(), kNoSuchKey);
-  write_rows(call, stream.groups, UINT64_MAX, [&](const Rows::Cursor& at) {
-    const Group group(stream, at.name());
+  write_rows(call, stream.groups, UINT64_MAX, [&](const CollectionRows::Cursor& at) {
+    const ConsumerGroup group(stream, at.name());
     call.reply.map(6);
     call.reply.field("name", at.name());
     call.reply.field("consumers", group.consumers.size());
@@ -419,12 +419,12 @@ void xinfo_groups(Call& call) {
 void xinfo_consumers(Call& call) {
   Stream stream(call, call[2]);
   Call::require(stream.found(), kNoSuchKey);
-  const Group group(stream, call[3]);
+  const ConsumerGroup group(stream, call[3]);
   require_group(call, group);
   const auto millis_since = [&call](int64_t time) {
     return time == ConsumerTimes::kNever ? time : std::max<int64_t>(call.now().millis() - time, 0);
   };
-  write_rows(call, group.consumers, UINT64_MAX, [&](const Rows::Cursor& at) {
+  write_rows(call, group.consumers, UINT64_MAX, [&](const CollectionRows::Cursor& at) {
     const ConsumerTimes times = ConsumerTimes::of_row(at.value());
     call.reply.map(4);
     call.reply.field("name", at.name());
@@ -479,9 +479,9 @@ constexpr Command kStreamCommands[] = {
     {"xlen", 2, kReadFast, kOneKey, "stream", "5.0.0", kLevel1,
      "Returns the number of entries in a stream.", xlen},
     {"xrange", -4, kReadOnly, kOneKey, "stream", "5.0.0", kLevel1,
-     "Returns the stream entries in a range of IDs.", xrange<End::kFirst>},
+     "Returns the stream entries in a range of IDs.", xrange<SequenceEnd::kFirst>},
     {"xrevrange", -4, kReadOnly, kOneKey, "stream", "5.0.0", kLevel1,
-     "Returns the stream entries in a range of IDs, newest first.", xrange<End::kLast>},
+     "Returns the stream entries in a range of IDs, newest first.", xrange<SequenceEnd::kLast>},
     {"xread", -4, kReadOnly | kBlocking, kReadStreams, "stream", "5.0.0", kLevel1,
      "Returns the stream entries after the given IDs. Can block until there are any.", xread},
     {"xreadgroup", -7, kWrite | kBlocking, kReadStreams.using_reserve(), "stream", "5.0.0", kLevel1,

@@ -61,8 +61,8 @@ uint64_t unit_at(const Call& call, size_t at) {
   return call.is(at, "bit") ? 1 : 8;
 }
 
-Span bit_span(int64_t first, int64_t last, uint64_t unit, std::string_view value) {
-  const Span span = span_of(first, last, value.size() * 8 / unit);
+IndexRange bit_span(int64_t first, int64_t last, uint64_t unit, std::string_view value) {
+  const IndexRange span = span_of(first, last, value.size() * 8 / unit);
   return {span.begin * unit, span.end * unit};
 }
 
@@ -72,18 +72,18 @@ constexpr uint64_t kBlockBits = 8192;
 // The bits that BITCOUNT or BITPOS processes in one step. These are 64 bits if the remaining range
 // begins at a byte boundary and is long enough, and otherwise a single bit. The order of the bits
 // in `bits` is unspecified.
-struct Word {
+struct BitWord {
   uint64_t bits;
   uint64_t width;
 };
-Word word_at(Call& call, std::string_view value, Span span) {
+BitWord word_at(Call& call, std::string_view value, IndexRange span) {
   if (span.begin % 8 != 0 || span.end - span.begin < 64) {
     return {bit_at(value, span.begin), 1};
   }
   if (span.begin % kBlockBits < 64) {
     call.maybe_yield(8);
   }
-  Word word{0, 64};
+  BitWord word{0, 64};
   std::memcpy(&word.bits, &value[span.begin / 8], sizeof(word.bits));
   return word;
 }
@@ -106,9 +106,10 @@ void bitcount(Call& call) {
   const int64_t last = has_range ? call.integer(3) : -1;
   const uint64_t unit = unit_at(call, 4);
   const Key key = call.find_string(call[1]);
-  Span span = first < 0 && first > last ? Span() : bit_span(first, last, unit, key.value);
+  IndexRange span =
+      first < 0 && first > last ? IndexRange() : bit_span(first, last, unit, key.value);
   int64_t count = 0;
-  for (Word word; span.begin < span.end; span.begin += word.width) {
+  for (BitWord word; span.begin < span.end; span.begin += word.width) {
     word = word_at(call, key.value, span);
     count += ones_in(word.bits);
     if (word.width == 64) {
@@ -135,12 +136,12 @@ void bitpos(Call& call) {
   if (!key.found) {
     return call.reply.integer(-wanted);
   }
-  Span span = bit_span(first, last, unit, key.value);
+  IndexRange span = bit_span(first, last, unit, key.value);
   // If the client gave no end position, the string is treated as if zeros followed it. A search for
   // a 0 bit then succeeds just past the end at the latest.
   const bool finds_end = wanted == 0 && !has_last && span.begin < span.end;
   while (span.begin < span.end && bit_at(key.value, span.begin) != (wanted == 1)) {
-    const Word word = word_at(call, key.value, span);
+    const BitWord word = word_at(call, key.value, span);
     span.begin += word.bits == (wanted == 1 ? 0 : UINT64_MAX) ? word.width : 1;
   }
   call.reply.integer(span.begin < span.end || finds_end ? static_cast<int64_t>(span.begin) : -1);
@@ -191,7 +192,7 @@ void bitop(Call& call) {
 
 using Wide = __int128;
 
-struct FieldStep {
+struct BitfieldOperation {
   enum class Verb : uint8_t { kGet, kSet, kAdd };
   enum class Overflow : uint8_t { kWrap, kSaturate, kFail };
 
@@ -209,11 +210,11 @@ struct FieldStep {
   int64_t operand = 0;
 };
 
-std::vector<FieldStep> field_steps(Call& call) {
-  using enum FieldStep::Verb;
-  using enum FieldStep::Overflow;
-  std::vector<FieldStep> steps;
-  FieldStep step;
+std::vector<BitfieldOperation> field_steps(Call& call) {
+  using enum BitfieldOperation::Verb;
+  using enum BitfieldOperation::Overflow;
+  std::vector<BitfieldOperation> steps;
+  BitfieldOperation step;
   for (size_t at = 2; at < call.size();) {
     call.maybe_yield();
     if (call.is(at, "overflow") && at + 1 < call.size()) {
@@ -254,7 +255,7 @@ std::vector<FieldStep> field_steps(Call& call) {
   return steps;
 }
 
-int64_t read_field(std::string_view value, const FieldStep& step) {
+int64_t read_field(std::string_view value, const BitfieldOperation& step) {
   Wide bits = 0;
   for (int64_t at = 0; at < step.width; ++at) {
     bits = bits << 1 | bit_at(value, step.offset + static_cast<uint64_t>(at));
@@ -263,19 +264,19 @@ int64_t read_field(std::string_view value, const FieldStep& step) {
 }
 
 // Returns the new number, or nullopt on overflow with OVERFLOW FAIL.
-std::optional<int64_t> write_field(std::string& value, const FieldStep& step, int64_t old) {
+std::optional<int64_t> write_field(std::string& value, const BitfieldOperation& step, int64_t old) {
   Wide wanted = step.operand;
-  if (step.verb == FieldStep::Verb::kAdd) {
+  if (step.verb == BitfieldOperation::Verb::kAdd) {
     wanted += old;
   } else if (!step.is_signed) {
     wanted = static_cast<uint64_t>(step.operand);
   }
   const Wide nearest = std::clamp(wanted, step.min(), step.max());
-  if (nearest != wanted && step.overflow == FieldStep::Overflow::kFail) {
+  if (nearest != wanted && step.overflow == BitfieldOperation::Overflow::kFail) {
     return std::nullopt;
   }
   const int64_t number =
-      step.wrapped(step.overflow == FieldStep::Overflow::kWrap ? wanted : nearest);
+      step.wrapped(step.overflow == BitfieldOperation::Overflow::kWrap ? wanted : nearest);
   for (int64_t at = 0; at < step.width; ++at) {
     put_bit(value, step.offset + static_cast<uint64_t>(at), number >> (step.width - 1 - at) & 1);
   }
@@ -283,11 +284,11 @@ std::optional<int64_t> write_field(std::string& value, const FieldStep& step, in
 }
 
 void bitfield(Call& call) {
-  const std::vector<FieldStep> steps = field_steps(call);
+  const std::vector<BitfieldOperation> steps = field_steps(call);
   uint64_t written_bytes = 0;
-  for (const FieldStep& step : steps) {
+  for (const BitfieldOperation& step : steps) {
     const uint64_t end = (step.offset + static_cast<uint64_t>(step.width) + 7) / 8;
-    written_bytes = std::max(written_bytes, step.verb == FieldStep::Verb::kGet ? 0 : end);
+    written_bytes = std::max(written_bytes, step.verb == BitfieldOperation::Verb::kGet ? 0 : end);
   }
   Call::require(written_bytes == 0 || call.command.may_change(),
                 "ERR BITFIELD_RO only supports the GET subcommand");
@@ -300,13 +301,13 @@ void bitfield(Call& call) {
   }
   bool has_changed = false;
   call.reply.array(steps.size());
-  for (const FieldStep& step : steps) {
+  for (const BitfieldOperation& step : steps) {
     call.maybe_yield(2);
     const int64_t old = read_field(written_bytes > 0 ? value : key.value, step);
-    if (step.verb == FieldStep::Verb::kGet) {
+    if (step.verb == BitfieldOperation::Verb::kGet) {
       call.reply.integer(old);
     } else if (const std::optional<int64_t> number = write_field(value, step, old)) {
-      call.reply.integer(step.verb == FieldStep::Verb::kSet ? old : *number);
+      call.reply.integer(step.verb == BitfieldOperation::Verb::kSet ? old : *number);
       has_changed = has_changed || grows || *number != old;
     } else {
       call.reply.null();

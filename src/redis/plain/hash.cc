@@ -118,7 +118,7 @@ void Hash::for_each(const WriteMember& visit) {
 
 void Hash::for_each_stored(const WriteMember& visit) {
   if (!is_small_) {
-    for (Rows::Cursor at = rows(kMemberTag).first(); at.valid(); at.next()) {
+    for (CollectionRows::Cursor at = rows(kMemberTag).first(); at.valid(); at.next()) {
       visit(member_of(at.name()), at.value());
     }
     return;
@@ -142,7 +142,7 @@ void Hash::find_gaps() {
       gaps_.insert(gaps_.end(), has_expired(name) ? 1 : 0, rank++);
     });
   } else {
-    for (Rows::Cursor at = rows(kExpiryOrderTag).first();
+    for (CollectionRows::Cursor at = rows(kExpiryOrderTag).first();
          at.valid() && time_in(at.name()) <= call().now(); at.next()) {
       gaps_.push_back(rows(kMemberTag).rank(member_row(at.name().substr(sizeof(uint64_t)))));
       std::ranges::push_heap(gaps_);
@@ -164,7 +164,7 @@ void Hash::visit_at(uint64_t rank, const WriteMember& visit) {
   }
   rank += static_cast<uint64_t>(std::ranges::upper_bound(gaps_, rank) - gaps_.begin());
   if (!is_small_) {
-    const Rows::Cursor at = rows(kMemberTag).at_rank(rank);
+    const CollectionRows::Cursor at = rows(kMemberTag).at_rank(rank);
     return visit(member_of(at.name()), at.value());
   }
   call().maybe_yield(1 + rank / 16);
@@ -216,7 +216,7 @@ void Hash::set_expiry(std::string_view name, Stamp expiry) {
 bool Hash::remove_expired() {
   const uint64_t bytes_before = bytes();
   size_t removed = 0;
-  for (Rows::Cursor at = rows(kExpiryOrderTag).first();
+  for (CollectionRows::Cursor at = rows(kExpiryOrderTag).first();
        at.valid() && time_in(at.name()) <= call().now() && removed < kExpiredFieldsMax &&
        bytes_before - bytes() < kExpiredBytesMax;
        at.next(), ++removed) {
@@ -229,7 +229,7 @@ void Hash::encode_fields() {
   if (!std::exchange(has_changed_ttls_, false)) {
     return;
   }
-  const Rows::Cursor earliest = rows(kExpiryOrderTag).first();
+  const CollectionRows::Cursor earliest = rows(kExpiryOrderTag).first();
   fields_expire = earliest.valid() ? time_in(earliest.name()) : Stamp::never();
   if (is_small_ && !earliest.valid()) {
     forget_rows();

@@ -30,7 +30,7 @@ class FieldTtls : public ::testing::TestWithParam<int> {
     return commands;
   }
 
-  Rig rig_;
+  Harness rig_;
 };
 INSTANTIATE_TEST_SUITE_P(plain, FieldTtls, ::testing::Values(0, 200));
 

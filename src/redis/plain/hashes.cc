@@ -123,7 +123,7 @@ void hscan(Call& call) {
   const ScanOptions options = scan_options(call, 3, false);
   call.reply.array(2);
   call.reply.bulk("0");
-  const Reply::Mark mark = call.reply.mark();
+  const Reply::Savepoint mark = call.reply.mark();
   size_t count = 0;
   hash.for_each([&](auto name, auto value) {
     if (options.pattern.matches(name)) {

@@ -31,7 +31,7 @@ constexpr size_t kHeaderBytes = 16;
 constexpr size_t kDenseBytes = kHeaderBytes + kRegisters * 6 / 8;
 constexpr size_t kSparseBytesMax = 3'000;
 constexpr uint8_t kSparseRankMax = 32;
-// How much one pass over all registers counts towards a command's work limit (Budget).
+// How much one pass over all registers counts towards a command's work limit (WorkBudget).
 constexpr uint64_t kStepsPerSketch = 512;
 
 // MurmurHash64A with Redis's seed.
@@ -51,12 +51,12 @@ uint64_t murmur(std::string_view bytes) {
   return fold(fold(hash) * kFactor);
 }
 
-struct Register {
+struct HllRegister {
   size_t index;
   uint8_t rank;
 };
 
-Register register_of(Call& call, std::string_view element) {
+HllRegister register_of(Call& call, std::string_view element) {
   call.maybe_yield_for(element.size());
   const uint64_t hash = murmur(element);
   const int zeros = std::countr_zero(hash >> kIndexBits);
@@ -73,7 +73,7 @@ uint8_t dense_rank(std::string_view value, size_t index) {
 }
 
 // Raises a register of the dense value to `wanted.rank`. Returns true if the value has changed.
-bool raise_dense(std::string& value, Register wanted) {
+bool raise_dense(std::string& value, HllRegister wanted) {
   const uint8_t old = dense_rank(value, wanted.index);
   if (wanted.rank > old) {
     uint32_t four = 0;
@@ -102,7 +102,7 @@ void put_sketch(Call& call, std::string value, Stamp expires) {
 }
 
 // A decoded HyperLogLog, with one byte per register.
-class Sketch {
+class HyperLogLog {
  public:
   void merge(Call& call, const Key& key) {
     call.maybe_yield(kStepsPerSketch);
@@ -115,7 +115,7 @@ class Sketch {
   }
 
   // Sets register `wanted.index` to `wanted.rank` if that is larger. Returns true if it changed.
-  bool raise(Register wanted) {
+  bool raise(HllRegister wanted) {
     uint8_t& rank = ranks_[wanted.index];
     return std::exchange(rank, std::max(rank, wanted.rank)) < wanted.rank;
   }
@@ -205,17 +205,17 @@ class Sketch {
 };
 
 // A dense value is updated directly, which is much faster than decoding all registers into a
-// Sketch. Only a sparse or missing value is decoded.
+// HyperLogLog. Only a sparse or missing value is decoded.
 void pfadd(Call& call) {
   const Key key = find_sketch(call, call[1]);
   std::string dense(is_dense(key) ? key.value : "");
-  Sketch sketch;
+  HyperLogLog sketch;
   if (dense.empty()) {
     sketch.merge(call, key);
   }
   bool has_changed = !key.found;
   for (const std::string_view element : call.arguments.subspan(2)) {
-    const Register wanted = register_of(call, element);
+    const HllRegister wanted = register_of(call, element);
     if (dense.empty()) {
       has_changed |= sketch.raise(wanted);
     } else {
@@ -228,8 +228,8 @@ void pfadd(Call& call) {
   call.reply.integer(has_changed);
 }
 
-Sketch merge_all(Call& call) {
-  Sketch sketch;
+HyperLogLog merge_all(Call& call) {
+  HyperLogLog sketch;
   for (const std::string_view name : call.arguments.subspan(1)) {
     call.count_lookups(1);
     sketch.merge(call, find_sketch(call, name));

@@ -188,7 +188,7 @@ void object_idletime(Call& call) {
 // single node executes it: as a plain read, or in a Lua script, which only the leader runs. It
 // fails in a transaction that every replica executes, because the results would differ.
 void object_freq(Call& call) {
-  const View& view = call.session.view;
+  const StoreView& view = call.session.view;
   const bool is_lfu = setting_of(view, kPolicySetting).ends_with("lfu");
   if (is_lfu && (call.session.store == nullptr || call.session.effects != nullptr) &&
       key_error(call[2]).empty()) {
@@ -235,7 +235,7 @@ void list_subcommands(Call& call) {
 using VisitKey = std::function<bool(std::string_view name, Type type)>;
 bool for_each_key(Call& call, Db db, std::string_view first, const VisitKey& visit) {
   call.count_lookups(0);
-  const View& view = call.session.view;
+  const StoreView& view = call.session.view;
   const std::string prefix = view.keys_prefix(db);
   std::string place = prefix + std::string(first);
   state::Table::Cursor at = view.table().at_or_after(place);
@@ -264,14 +264,14 @@ bool for_each_key(Call& call, Db db, std::string_view first, const VisitKey& vis
 
 // The keys of the selected database are adjacent in the sorted table. This returns the range of
 // their positions. As in Redis, expired keys are included until they are removed.
-Span ranks_of_keys(const Call& call) {
+IndexRange ranks_of_keys(const Call& call) {
   const std::string prefix = call.session.view.keys_prefix(call.session.db);
   const state::Table& table = call.session.view.table();
   return {table.rank(prefix), table.rank(prefix + std::string(limits::kKeyBytesMax + 1, '\xff'))};
 }
 
 void tell_keys(Call& call, const ScanOptions& options) {
-  const Reply::Mark mark = call.reply.mark();
+  const Reply::Savepoint mark = call.reply.mark();
   size_t count = 0;
   for_each_key(call, call.session.db, {}, [&](std::string_view name, Type type) {
     if ((!options.type.has_value() || is_word(*options.type, name_of(type))) &&
@@ -284,7 +284,7 @@ void tell_keys(Call& call, const ScanOptions& options) {
   call.reply.array_since(mark, count);
 }
 
-void match_keys(Call& call) { tell_keys(call, {Pattern(call, call[1])}); }
+void match_keys(Call& call) { tell_keys(call, {GlobPattern(call, call[1])}); }
 
 // Implements SCAN inside a script or transaction, where it returns all keys in one page. Any other
 // SCAN is handled by the connection layer, which supports cursors.
@@ -297,16 +297,16 @@ void scan_keys(Call& call) {
 }
 
 void dbsize(Call& call) {
-  const Span ranks = ranks_of_keys(call);
+  const IndexRange ranks = ranks_of_keys(call);
   call.reply.integer(static_cast<int64_t>(ranks.end - ranks.begin));
 }
 
 void randomkey(Call& call) {
-  const Span ranks = ranks_of_keys(call);
+  const IndexRange ranks = ranks_of_keys(call);
   if (ranks.begin == ranks.end) {
     return call.reply.null();
   }
-  const View& view = call.session.view;
+  const StoreView& view = call.session.view;
   const Db db = call.session.db;
   const uint64_t rank = ranks.begin + call.random() % (ranks.end - ranks.begin);
   const std::string drawn(view.table().at_rank(rank).key().substr(view.keys_prefix(db).size()));

@@ -48,7 +48,7 @@ Stamp expiry_at(const Call& call, size_t at, Time form, bool must_be_positive) {
   return Stamp::from_micros(base.micros() + millis * 1'000);
 }
 
-Span span_of(int64_t first, int64_t last, uint64_t size) {
+IndexRange span_of(int64_t first, int64_t last, uint64_t size) {
   const auto place = [size](int64_t position) {
     const int64_t from_start = position < 0 ? position + static_cast<int64_t>(size) : position;
     return static_cast<uint64_t>(std::max<int64_t>(from_start, 0));

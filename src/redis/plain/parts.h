@@ -39,13 +39,13 @@ enum class Time : uint8_t { kEx, kPx, kExAt, kPxAt };
 [[nodiscard]] Stamp expiry_at(const Call& call, size_t at, Time form, bool must_be_positive);
 
 // The half-open range [begin, end).
-struct Span {
+struct IndexRange {
   uint64_t begin = 0;
   uint64_t end = 0;
 };
 // Converts the inclusive positions `first` and `last`, as in GETRANGE, to a range within `size`.
 // Negative positions count from the end.
-[[nodiscard]] Span span_of(int64_t first, int64_t last, uint64_t size);
+[[nodiscard]] IndexRange span_of(int64_t first, int64_t last, uint64_t size);
 
 // ---- sums ---------------------------------------------------------------------------------------
 // add_integer() and add_decimal() return `value` plus `delta`. A missing value counts as 0. If the

@@ -34,7 +34,7 @@ TEST(plain, each_key_needs_only_the_rights_for_its_use) {
 }
 
 TEST(plain, sort_follows_patterns_only_for_a_client_that_may_read_every_key) {
-  Rig rig;
+  Harness rig;
   rig("sadd s 1");
   rig("set secret1 v");
   EXPECT_EQ(rig("sort s get secret*"), "*1 v");
@@ -47,7 +47,7 @@ TEST(plain, sort_follows_patterns_only_for_a_client_that_may_read_every_key) {
 }
 
 TEST(plain, an_expired_key_is_missing_before_it_is_removed) {
-  Rig rig;
+  Harness rig;
   for (const char* line : {"set a 1 px 1500", "hset b f v", "sadd c m", "set d v", "pexpire b 1500",
                            "pexpire c 1500"}) {
     rig(line);
@@ -68,7 +68,7 @@ TEST(plain, an_expired_key_is_missing_before_it_is_removed) {
 }
 
 TEST(plain, an_argument_or_result_over_a_limit_is_refused) {
-  Rig rig;
+  Harness rig;
   const std::string too_long = "-ERR string exceeds maximum allowed size (proto-max-bulk-len)";
   EXPECT_EQ(rig("setrange k 9223372036854775807 x"), too_long);
   EXPECT_EQ(rig("setbit k 4294967295 1"), "-TOOLARGE a string has at most 8 MiB");
@@ -87,7 +87,7 @@ TEST(plain, an_argument_or_result_over_a_limit_is_refused) {
 }
 
 TEST(plain, a_scan_finds_each_field_of_a_hash_that_changes) {
-  Rig rig;
+  Harness rig;
   rig.checks_invariants = false;
   for (int field = 0; field < 300; ++field) {
     rig("hset h kept" + std::to_string(field) + " v");
@@ -109,7 +109,7 @@ TEST(plain, a_scan_finds_each_field_of_a_hash_that_changes) {
 }
 
 TEST(plain, a_scan_of_a_small_set_has_one_page_only_for_integers) {
-  Rig rig;
+  Harness rig;
   rig("sadd k 1 2 3");
   EXPECT_EQ(rig("sscan k 0 count 1"), "*2 0 *3 1 2 3");
   rig("sadd k a");
@@ -121,7 +121,7 @@ TEST(plain, a_scan_of_few_members_has_one_page_unless_a_member_is_long) {
   for (const auto& [fill, add, scan, bytes] :
        {std::tuple("zadd k 1 a 2 b 3 c", "zadd k 4 ", "zscan k 0 count 1", 65u),
         std::tuple("hset k a 1 b 2 c 3", "hset k d ", "hscan k 0 count 1", 4'096u)}) {
-    Rig rig;
+    Harness rig;
     rig(fill);
     rig(add + std::string(64, 'x'));
     EXPECT_TRUE(rig(scan).starts_with("*2 0 ")) << rig(scan);

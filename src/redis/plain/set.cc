@@ -30,7 +30,8 @@ bool Set::erase(std::string_view member) {
 
 std::vector<int64_t> Set::integers() {
   std::vector<int64_t> numbers;
-  for (Rows::Cursor at = members.first(); count <= kOrderedIntegersMax && at.valid(); at.next()) {
+  for (CollectionRows::Cursor at = members.first(); count <= kOrderedIntegersMax && at.valid();
+       at.next()) {
     if (!state::parse_whole(member_of(at.name()), numbers.emplace_back())) {
       return {};
     }
@@ -74,9 +75,9 @@ void open_sets(Call& call, Arguments keys, Sets& sets) {
 
 // A k-way merge of several sets. Each member is stored as a "row", whose name is the member's hash
 // followed by the member. All sets are sorted by that name.
-class Merge {
+class SetMerger {
  public:
-  Merge(Call& call, Arguments keys) : call_(call) {
+  SetMerger(Call& call, Arguments keys) : call_(call) {
     open_sets(call, keys, sets_);
     for (Set& each : sets_) {
       push({&each, each.members.first()});
@@ -94,7 +95,7 @@ class Merge {
   void skip_to(std::string_view wanted) {
     while (valid() && row() < wanted) {
       std::ranges::pop_heap(heap_, is_later);
-      Source source = std::move(heap_.back());
+      MergeInput source = std::move(heap_.back());
       heap_.pop_back();
       source.at.next();
       if (source.at.valid() && source.at.name() < wanted) {
@@ -105,12 +106,14 @@ class Merge {
   }
 
  private:
-  struct Source {
+  struct MergeInput {
     Set* set;
-    Rows::Cursor at;
+    CollectionRows::Cursor at;
   };
-  static bool is_later(const Source& a, const Source& b) { return a.at.name() > b.at.name(); }
-  void push(Source source) {
+  static bool is_later(const MergeInput& a, const MergeInput& b) {
+    return a.at.name() > b.at.name();
+  }
+  void push(MergeInput source) {
     if (source.at.valid()) {
       call_.maybe_yield(std::bit_width(heap_.size() + 1) * (1 + source.at.name().size() / 256));
       heap_.push_back(std::move(source));
@@ -120,11 +123,11 @@ class Merge {
 
   Call& call_;
   Sets sets_;
-  std::vector<Source> heap_;
+  std::vector<MergeInput> heap_;
 };
 
 void unite(Call& call, Arguments keys, const TakeRow& take) {
-  Merge all(call, keys);
+  SetMerger all(call, keys);
   while (all.valid() && take(all.row())) {
     all.skip_to(std::string(all.row()) + '\0');
   }
@@ -133,8 +136,8 @@ void unite(Call& call, Arguments keys, const TakeRow& take) {
 
 void subtract(Call& call, Arguments keys, const TakeRow& take) {
   Set first(call, keys[0]);
-  Merge others(call, keys.subspan(1));
-  for (Rows::Cursor at = first.members.first(); at.valid(); at.next()) {
+  SetMerger others(call, keys.subspan(1));
+  for (CollectionRows::Cursor at = first.members.first(); at.valid(); at.next()) {
     others.skip_to(at.name());
     if (!(others.valid() && others.row() == at.name()) && !take(at.name())) {
       break;
@@ -147,7 +150,7 @@ void intersect(Call& call, Arguments keys, const TakeRow& take) {
   Sets sets;
   open_sets(call, keys, sets);
   Set& smallest = *std::ranges::min_element(sets, {}, &Set::count);
-  for (Rows::Cursor at = smallest.members.first(); at.valid(); at.next()) {
+  for (CollectionRows::Cursor at = smallest.members.first(); at.valid(); at.next()) {
     const auto has_it = [&](Set& each) {
       return &each == &smallest || each.members.find(at.name()).has_value();
     };
@@ -162,7 +165,7 @@ using Combine = void (*)(Call& call, Arguments keys, const TakeRow& take);
 
 void tell_set(Call& call, Combine combine, Arguments keys) {
   Reply& reply = call.reply;
-  const Reply::Mark mark = reply.mark();
+  const Reply::Savepoint mark = reply.mark();
   size_t count = 0;
   std::vector<int64_t> numbers;
   combine(call, keys, [&](std::string_view row) {
@@ -269,7 +272,7 @@ void spop(Call& call) {
     call.reply.null();
   }
   for (uint64_t taken = 0; taken < count && source.count > 0; ++taken) {
-    const Rows::Cursor at = source.members.at_rank(call.random() % source.count);
+    const CollectionRows::Cursor at = source.members.at_rank(call.random() % source.count);
     call.reply.bulk(member_of(at.name()));
     source.erase(member_of(at.name()));
   }
@@ -318,7 +321,7 @@ void sscan(Call& call) {
       return 1;
     });
   }
-  const Pattern pattern = scan_options(call, 3, false).pattern;
+  const GlobPattern pattern = scan_options(call, 3, false).pattern;
   std::erase_if(numbers, [&](int64_t number) { return !pattern.matches(std::to_string(number)); });
   call.reply.array(2);
   call.reply.bulk("0");

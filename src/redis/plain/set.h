@@ -16,7 +16,7 @@ inline constexpr uint64_t kOrderedIntegersMax = 512;
 
 class Set : public Members {
  public:
-  Set(Call& call, std::string_view name, Open open = kAsItIs)
+  Set(Call& call, std::string_view name, OpenMode open = kAsItIs)
       : Members(call, name, Type::kSet, open) {}
 
   // Both return true if the set has changed.

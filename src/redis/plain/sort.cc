@@ -121,7 +121,7 @@ class Sort {
       }
     }
     const Members source(call_, call_[1], type);
-    for (Rows::Cursor at = (type == Type::kSet ? source.members : source.order).first();
+    for (CollectionRows::Cursor at = (type == Type::kSet ? source.members : source.order).first();
          at.valid() && items_.size() < source.count; at.next()) {
       add(type == Type::kSet ? member_of(at.name()) : at.name().substr(Score::kBytes));
     }
@@ -204,7 +204,7 @@ class Sort {
     ordered::List list(call_, *target_, Collection::kReplace);
     for (const Item& item : page) {
       for (const std::string_view pattern : gets_) {
-        list.push(ordered::End::kLast, fetch(pattern, item.element).value_or(""));
+        list.push(ordered::SequenceEnd::kLast, fetch(pattern, item.element).value_or(""));
       }
     }
     save_result(call_, list, Event::kList, "sortstore");

@@ -210,14 +210,15 @@ void getrange(Call& call) {
   const int64_t first = call.integer(2);
   const int64_t last = call.integer(3);
   const std::string_view value = call.find_string(call[1]).value;
-  const Span span = first < 0 && first > last ? Span() : span_of(first, last, value.size());
+  const IndexRange span =
+      first < 0 && first > last ? IndexRange() : span_of(first, last, value.size());
   call.reply.bulk(value.substr(span.begin, span.end - span.begin));
 }
 
 // ---- the longest common subsequence -------------------------------------------------------------
 
 // One match of LCS: a run of bytes that is contiguous in both strings.
-struct Match {
+struct LcsMatch {
   size_t in_a;
   size_t in_b;
   size_t length;
@@ -226,7 +227,7 @@ struct Match {
 // Computes the longest common subsequence (LCS) of `a` and `b`, and returns its contiguous pieces
 // from last to first. To save memory, only one row of the dynamic programming table is kept, plus
 // one bit per cell for backtracking.
-std::vector<Match> common_pieces(Call& call, std::string_view a, std::string_view b) {
+std::vector<LcsMatch> common_pieces(Call& call, std::string_view a, std::string_view b) {
   constexpr uint64_t kCellsMax = 128 * 1024 * 1024;  // as in Redis
   Call::require((a.size() + 1) * (b.size() + 1) <= kCellsMax,
                 "ERR Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len");
@@ -242,7 +243,7 @@ std::vector<Match> common_pieces(Call& call, std::string_view a, std::string_vie
       diagonal = above;
     }
   }
-  std::vector<Match> matches;
+  std::vector<LcsMatch> matches;
   for (size_t i = a.size(), j = b.size(); i > 0 && j > 0;) {
     size_t length = 0;
     for (; i > 0 && j > 0 && a[i - 1] == b[j - 1]; --i, --j) {
@@ -257,9 +258,9 @@ std::vector<Match> common_pieces(Call& call, std::string_view a, std::string_vie
   return matches;
 }
 
-void tell_matches(Reply& reply, const std::vector<Match>& matches, bool with_lengths) {
+void tell_matches(Reply& reply, const std::vector<LcsMatch>& matches, bool with_lengths) {
   reply.array(matches.size());
-  for (const Match& match : matches) {
+  for (const LcsMatch& match : matches) {
     reply.array(with_lengths ? 3 : 2);
     for (const size_t begin : {match.in_a, match.in_b}) {
       reply.array(2);
@@ -299,7 +300,7 @@ void lcs(Call& call) {
   }
   Call::require(!(wants_length && wants_places),
                 "ERR If you want both the length and indexes, please just use IDX.");
-  std::vector<Match> matches = common_pieces(call, a, b);
+  std::vector<LcsMatch> matches = common_pieces(call, a, b);
   std::string common;
   for (auto match = matches.rbegin(); match != matches.rend(); ++match) {
     common.append(a, match->in_a, match->length);
@@ -310,7 +311,8 @@ void lcs(Call& call) {
     }
     return call.reply.bulk(common);
   }
-  std::erase_if(matches, [&](const Match& each) { return std::cmp_less(each.length, shortest); });
+  std::erase_if(matches,
+                [&](const LcsMatch& each) { return std::cmp_less(each.length, shortest); });
   call.reply.map(2);
   call.reply.bulk("matches");
   tell_matches(call.reply, matches, with_lengths);

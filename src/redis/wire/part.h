@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Part: one element of an encoded reply, for code that reads replies.
+// ReplyElement: one element of an encoded reply, for code that reads replies.
 #pragma once
 
 #include <cstdint>
@@ -9,7 +9,7 @@
 
 namespace quorate::redis {
 
-struct Part {
+struct ReplyElement {
   // The RESP type byte: + - : $ * _ # , ( = % ~ > |. The nulls of RESP2 are reported as '_', too.
   char kind = 0;
   std::string_view text = {};
@@ -18,7 +18,7 @@ struct Part {
 
 // Consumes the next part from the front of `bytes`. Returns false, and consumes nothing, if that
 // part is incomplete or malformed.
-[[nodiscard]] inline bool take_part(std::string_view& bytes, Part& part) {
+[[nodiscard]] inline bool take_part(std::string_view& bytes, ReplyElement& part) {
   constexpr std::string_view kEnd = "\r\n";
   const size_t line = bytes.find(kEnd);
   if (line == std::string_view::npos || line == 0) {

@@ -30,12 +30,12 @@ void Reply::append(std::string_view bytes) {
   out_.append(bytes);
 }
 
-void Reply::return_to(Mark mark) {
+void Reply::return_to(Savepoint mark) {
   out_.resize(mark.bytes);
   weight_ = mark.weight;
 }
 
-void Reply::array_since(Mark mark, size_t size) {
+void Reply::array_since(Savepoint mark, size_t size) {
   const auto end = static_cast<std::ptrdiff_t>(out_.size());
   array(size);
   std::rotate(out_.begin() + static_cast<std::ptrdiff_t>(mark.bytes), out_.begin() + end,

@@ -50,14 +50,14 @@ class Reply {
   void push(size_t size);
 
   // A saved position in the reply. return_to() discards everything that was written after it.
-  struct Mark {
+  struct Savepoint {
     size_t bytes;
     size_t weight;
   };
-  [[nodiscard]] Mark mark() const { return {out_.size(), weight_}; }
-  void return_to(Mark mark);
+  [[nodiscard]] Savepoint mark() const { return {out_.size(), weight_}; }
+  void return_to(Savepoint mark);
   // Inserts an array header at `mark`, for the `size` elements that were written after it.
-  void array_since(Mark mark, size_t size);
+  void array_since(Savepoint mark, size_t size);
   // The approximate size of the reply so far, in bytes. It decides whether a command fails with
   // TOOLARGE, so all replicas must compute the same value. Error texts may differ between releases,
   // so each error counts as a fixed number of bytes.

@@ -23,8 +23,8 @@ constexpr size_t kAskedBytesMax = 2 * 1024 * 1024;
 constexpr size_t kRequestBytesOfStrangers = 16 * 1024;
 constexpr int64_t kArgumentsOfStrangers = 10;
 
-Parser::Bounds bounds_of(const ServerOptions& options, bool known) {
-  Parser::Bounds bounds;
+Parser::SizeLimits bounds_of(const ServerOptions& options, bool known) {
+  Parser::SizeLimits bounds;
   bounds.request_bytes = options.request_bytes_max;
   if (!known) {
     bounds.request_bytes = bounds.inline_bytes = kRequestBytesOfStrangers;
@@ -36,7 +36,7 @@ Parser::Bounds bounds_of(const ServerOptions& options, bool known) {
 
 }  // namespace
 
-Connection::Connection(std::shared_ptr<Server::Shared> shared,
+Connection::Connection(std::shared_ptr<Server::SharedState> shared,
                        std::unique_ptr<listener::Stream> stream, Origin origin)
     : listener::Connection(shared, std::move(stream), origin),
       shared_(std::move(shared)),
@@ -46,11 +46,11 @@ Connection::~Connection() = default;
 
 void Connection::begin_session() { session_ = shared_->make_session(*this); }
 
-void Connection::refuse(Refusal why) {
+void Connection::refuse(RejectReason why) {
   switch (why) {
-    case Refusal::kTlsExpected: return fail("ERR this port speaks TLS");
-    case Refusal::kTooManyConnections: return fail("ERR max number of clients reached");
-    case Refusal::kTooMuchInput:
+    case RejectReason::kTlsExpected: return fail("ERR this port speaks TLS");
+    case RejectReason::kTooManyConnections: return fail("ERR max number of clients reached");
+    case RejectReason::kTooMuchInput:
       return fail("BUSY too many unfinished commands are buffered on this node; try again later");
   }
 }
@@ -91,11 +91,11 @@ bool Connection::take_next() {
 
 void Connection::offer(Arguments arguments) {
   ASSERT(is_open() && !arguments.empty());
-  if (skip_ == Skip::kNext) {
-    skip_ = Skip::kThis;
+  if (skip_ == ReplySkip::kNext) {
+    skip_ = ReplySkip::kThis;
   }
-  const Ticket first = next_;
-  held_ = session_->take_command(arguments) == Session::Taken::kLater;
+  const ReplyTicket first = next_;
+  held_ = session_->take_command(arguments) == Session::AcceptResult::kLater;
   ASSERT(!held_ || in_flight() > 0,
          "a command may be deferred only while an earlier one is in flight");
   if (held_) {
@@ -106,8 +106,8 @@ void Connection::offer(Arguments arguments) {
     asked_bytes_ += parser_.consumed();
   }
   set_deadline(Instant::never());
-  if (skip_ == Skip::kThis) {
-    skip_ = Skip::kNone;
+  if (skip_ == ReplySkip::kThis) {
+    skip_ = ReplySkip::kNone;
   }
   consume(parser_.consumed());
 }
@@ -117,7 +117,7 @@ void Connection::offer(Arguments arguments) {
 // forever for a client that has left, because the server no longer reads the socket and would not
 // notice.
 void Connection::fail(const std::string& text) {
-  const Ticket ticket = begin(nullptr);
+  const ReplyTicket ticket = begin(nullptr);
   end_requests();
   drop_input();
   session_->on_gone();
@@ -137,21 +137,21 @@ void Connection::end() {
 
 Reply Connection::reply() {
   ASSERT(in_flight() == 0, "an immediate reply must not overtake a pending one");
-  if (muted_ || skip_ == Skip::kThis) {
+  if (muted_ || skip_ == ReplySkip::kThis) {
     dropped_.clear();
     return {dropped_, protocol_, limits::kRedisReplyBytesMax};
   }
   return {output().end(), protocol_, limits::kRedisReplyBytesMax};
 }
 
-Ticket Connection::begin(CallStats* stats, size_t expected) {
+ReplyTicket Connection::begin(CallStats* stats, size_t expected) {
   ASSERT(in_flight() <= slots_.size());
   ASSERT(in_flight() > 0 || is_closed() || (asked_bytes_ == 0 && expected_bytes_ == 0),
          "finished commands must not count against the limits");
   if (in_flight() == slots_.size()) {
     grow_slots();
   }
-  Slot& place = slot(next_);
+  ReplySlot& place = slot(next_);
   place.stats = stats;
   place.expected = expected;
   expected_bytes_ += expected;
@@ -160,7 +160,7 @@ Ticket Connection::begin(CallStats* stats, size_t expected) {
   }
   place.begun = used_at();
   place.done = false;
-  place.muted = muted_ || skip_ == Skip::kThis;
+  place.muted = muted_ || skip_ == ReplySkip::kThis;
   place.is_part = false;
   return next_++;
 }
@@ -168,36 +168,36 @@ Ticket Connection::begin(CallStats* stats, size_t expected) {
 // Returns true if the client has too much unread output. If `ticket` is the oldest command in
 // flight, the finished replies of later commands do not count. Those replies are sent only after
 // the reply for `ticket`, so making `ticket` wait until the client has read them would deadlock.
-bool Connection::is_congested(Ticket ticket) const {
+bool Connection::is_congested(ReplyTicket ticket) const {
   return output_bytes() - (ticket == head_ ? early_bytes_ : 0) >= shared_->options.unread_bytes_max;
 }
 
-Ticket Connection::begin_part() {
+ReplyTicket Connection::begin_part() {
   if (in_flight() == 0 || !slot(next_ - 1).is_part) {
     parts_room_ = limits::kRedisReplyBytesMax;
   }
-  const Ticket ticket = begin(nullptr);
+  const ReplyTicket ticket = begin(nullptr);
   slot(ticket).is_part = true;
   return ticket;
 }
 
 // Push messages are sent even if the client has turned replies off with CLIENT REPLY.
-Ticket Connection::begin_push() {
-  const Ticket ticket = begin(nullptr);
+ReplyTicket Connection::begin_push() {
+  const ReplyTicket ticket = begin(nullptr);
   slot(ticket).muted = false;
   return ticket;
 }
 
 void Connection::grow_slots() {
-  std::vector<Slot> larger(std::max(kSlotsFirst, slots_.size() * 2));
-  for (Ticket ticket = head_; ticket != next_; ++ticket) {
+  std::vector<ReplySlot> larger(std::max(kSlotsFirst, slots_.size() * 2));
+  for (ReplyTicket ticket = head_; ticket != next_; ++ticket) {
     larger[ticket & (larger.size() - 1)] = std::move(slot(ticket));
   }
   slots_ = std::move(larger);
 }
 
-std::string& Connection::place_of(Ticket ticket) {
-  Slot& place = slot(ticket);
+std::string& Connection::place_of(ReplyTicket ticket) {
+  ReplySlot& place = slot(ticket);
   if (place.muted) {
     dropped_.clear();
     return dropped_;
@@ -208,7 +208,7 @@ std::string& Connection::place_of(Ticket ticket) {
   return place.bytes;
 }
 
-void Connection::replace_by_error(Reply& reply, Reply::Mark start) {
+void Connection::replace_by_error(Reply& reply, Reply::Savepoint start) {
   reply.return_to(start);
   reply.error("TOOLARGE the response would have more than 15 MiB; ask for less");
 }
@@ -229,7 +229,7 @@ void Connection::report_error(CallStats* stats, std::string_view text) {
   session_->on_error(stats == nullptr ? std::string_view() : stats->name, text);
 }
 
-void Connection::note_error(Ticket ticket, std::string_view text) {
+void Connection::note_error(ReplyTicket ticket, std::string_view text) {
   report_error(slot(ticket).stats, text);
   shared_->note_error(text);
 }
@@ -248,7 +248,7 @@ void Connection::pushed() {
   note_use(shared_->woken_at());
 }
 
-void Connection::finished(Ticket ticket) {
+void Connection::finished(ReplyTicket ticket) {
   slot(ticket).done = true;
   expected_bytes_ -= slot(ticket).expected;
   asked_bytes_ -= std::exchange(slot(ticket).asked, 0);
@@ -258,7 +258,7 @@ void Connection::finished(Ticket ticket) {
     stats->seconds->record(shared_->woken_at() - slot(ticket).begun);
   }
   while (head_ != next_ && slot(head_).done) {
-    Slot& place = slot(head_);
+    ReplySlot& place = slot(head_);
     if (!place.bytes.empty()) {
       early_bytes_ -= place.bytes.size();
       output().add(std::move(place.bytes));
@@ -269,7 +269,7 @@ void Connection::finished(Ticket ticket) {
 
 // ---- input, time and end ------------------------------------------------------------------------
 
-Connection::Room Connection::plan_room() {
+Connection::InputBufferSizes Connection::plan_room() {
   if (input().empty() && is_open()) {
     parser_.shrink();
   }

@@ -29,9 +29,9 @@
 
 namespace quorate::resp {
 
-// Commands may finish in any order, but their replies must be sent in command order. A Ticket
+// Commands may finish in any order, but their replies must be sent in command order. A ReplyTicket
 // identifies the position (slot) that is reserved for a future reply.
-using Ticket = uint64_t;
+using ReplyTicket = uint64_t;
 
 // The statistics of one command's calls.
 struct CallStats {
@@ -42,7 +42,7 @@ struct CallStats {
 
 class Connection final : public listener::Connection {
  public:
-  Connection(std::shared_ptr<Server::Shared> shared, std::unique_ptr<listener::Stream> stream,
+  Connection(std::shared_ptr<Server::SharedState> shared, std::unique_ptr<listener::Stream> stream,
              Origin origin);
   ~Connection() override;
   // Must be called before the connection is started.
@@ -64,7 +64,7 @@ class Connection final : public listener::Connection {
       return finish(begin(stats), std::forward<Write>(write));
     }
     Reply direct = reply();
-    const Reply::Mark start = direct.mark();
+    const Reply::Savepoint start = direct.mark();
     std::forward<Write>(write)(direct);
     if (direct.is_full()) {
       replace_by_error(direct, start);
@@ -81,15 +81,15 @@ class Connection final : public listener::Connection {
   // Reserves the slot of a future reply, and returns its ticket. `stats` may be null. `expected` is
   // the estimated size of the reply. These bytes count as unsent output from now on, so that the
   // connection stops accepting commands before their replies use too much memory.
-  [[nodiscard]] Ticket begin(CallStats* stats, size_t expected = 0);
+  [[nodiscard]] ReplyTicket begin(CallStats* stats, size_t expected = 0);
   // Reserves a slot that continues the previous reply, such as an element of the reply of EXEC. No
   // push message is sent between the parts of one reply.
-  [[nodiscard]] Ticket begin_part();
+  [[nodiscard]] ReplyTicket begin_part();
   // Completes the reply for a ticket by calling `write` with a Reply. Does nothing if the
   // connection is closed or the ticket already has its reply. A second call for a ticket happens
   // when a command is cancelled and then completes anyway.
   template <class Write>
-  void finish(Ticket ticket, Write&& write) {
+  void finish(ReplyTicket ticket, Write&& write) {
     if (is_closed() || !is_awaited(ticket)) {
       return;
     }
@@ -136,11 +136,11 @@ class Connection final : public listener::Connection {
   void mute(bool muted) {
     muted_ = muted;
     if (!muted) {
-      skip_ = Skip::kNone;
+      skip_ = ReplySkip::kNone;
     }
   }
   // Implements CLIENT REPLY SKIP: drops the reply of the next command only.
-  void skip_next() { skip_ = Skip::kNext; }
+  void skip_next() { skip_ = ReplySkip::kNext; }
   void set_protocol(int protocol) { protocol_ = protocol; }
   // Sets whether the client is logged in. If it is not, it may only send small commands, one at a
   // time. Without access control, all clients count as logged in.
@@ -148,15 +148,15 @@ class Connection final : public listener::Connection {
 
   [[nodiscard]] size_t in_flight() const { return static_cast<size_t>(next_ - head_); }
   // Returns the range [first, second) of the tickets whose replies are not in the output yet.
-  [[nodiscard]] std::pair<Ticket, Ticket> open_tickets() const { return {head_, next_}; }
+  [[nodiscard]] std::pair<ReplyTicket, ReplyTicket> open_tickets() const { return {head_, next_}; }
   // True if the client has too many unread replies. The reply for `ticket`, and all later ones,
   // should not be produced until the client has read some.
-  [[nodiscard]] bool is_congested(Ticket ticket) const;
-  [[nodiscard]] bool is_awaited(Ticket ticket) {
+  [[nodiscard]] bool is_congested(ReplyTicket ticket) const;
+  [[nodiscard]] bool is_awaited(ReplyTicket ticket) {
     return ticket - head_ < in_flight() && !slot(ticket).done;
   }
   // REQUIRES: is_awaited(ticket).
-  [[nodiscard]] Instant begun_at(Ticket ticket) {
+  [[nodiscard]] Instant begun_at(ReplyTicket ticket) {
     ASSERT(is_awaited(ticket));
     return slot(ticket).begun;
   }
@@ -172,8 +172,8 @@ class Connection final : public listener::Connection {
   [[nodiscard]] Session* session() { return session_.get(); }
 
  private:
-  enum class Skip : uint8_t { kNone, kNext, kThis };
-  struct Slot {
+  enum class ReplySkip : uint8_t { kNone, kNext, kThis };
+  struct ReplySlot {
     std::string bytes;
     size_t expected = 0;
     size_t asked = 0;  // the size of the command in bytes
@@ -184,7 +184,7 @@ class Connection final : public listener::Connection {
     bool is_part = false;  // continues the reply of the previous slot
   };
 
-  void refuse(Refusal why) override;
+  void refuse(RejectReason why) override;
   [[nodiscard]] bool may_take() const override;
   [[nodiscard]] bool take_next() override;
   [[nodiscard]] bool on_pause() override { return session_->send_gathered(); }
@@ -194,7 +194,7 @@ class Connection final : public listener::Connection {
   void check_time(Instant now) override;
   void on_drain() override;
   void on_closed() override;
-  [[nodiscard]] Room plan_room() override;
+  [[nodiscard]] InputBufferSizes plan_room() override;
   [[nodiscard]] size_t request_bytes() const override {
     return parser_.held_bytes() + asked_bytes_;
   }
@@ -203,31 +203,31 @@ class Connection final : public listener::Connection {
   void fail(const std::string& text);
   // True if some parts of a multi-part reply are in the output, and the others are still to come.
   [[nodiscard]] bool is_within_reply() { return in_flight() > 0 && slot(head_).is_part; }
-  [[nodiscard]] Ticket begin_push();
-  [[nodiscard]] std::string& place_of(Ticket ticket);
-  static void replace_by_error(Reply& reply, Reply::Mark start);
+  [[nodiscard]] ReplyTicket begin_push();
+  [[nodiscard]] std::string& place_of(ReplyTicket ticket);
+  static void replace_by_error(Reply& reply, Reply::Savepoint start);
   void charge_part(size_t bytes);
   void report_error(CallStats* stats, std::string_view text);
-  void note_error(Ticket ticket, std::string_view text);
-  void finished(Ticket ticket);
+  void note_error(ReplyTicket ticket, std::string_view text);
+  void finished(ReplyTicket ticket);
   void pushed();
   void grow_slots();
-  [[nodiscard]] Slot& slot(Ticket ticket) { return slots_[ticket & (slots_.size() - 1)]; }
+  [[nodiscard]] ReplySlot& slot(ReplyTicket ticket) { return slots_[ticket & (slots_.size() - 1)]; }
 
-  std::shared_ptr<Server::Shared> shared_;
+  std::shared_ptr<Server::SharedState> shared_;
   std::unique_ptr<Session> session_;
   Parser parser_;
   int protocol_ = 2;
-  Skip skip_ = Skip::kNone;
+  ReplySkip skip_ = ReplySkip::kNone;
   bool is_known_ = true;
   bool muted_ = false;
   // True while the current command must wait for an earlier one to finish (kLater). Its arguments
   // point into the input buffer, so that buffer must not move.
   bool held_ = false;
 
-  std::vector<Slot> slots_;  // a ring; its size is a power of two, or zero
-  Ticket head_ = 0;
-  Ticket next_ = 0;
+  std::vector<ReplySlot> slots_;  // a ring; its size is a power of two, or zero
+  ReplyTicket head_ = 0;
+  ReplyTicket next_ = 0;
   size_t asked_bytes_ = 0;  // the total size of the commands that have no reply yet
   size_t parts_room_ = 0;   // bytes that the remaining parts of a reply may have
   std::string dropped_;     // receives muted replies

@@ -162,7 +162,7 @@ Parser::Outcome Parser::next(std::string_view input) {
       return outcome;
     }
   }
-  for (const Piece& piece : pieces_) {
+  for (const ArgumentSpan& piece : pieces_) {
     arguments_.push_back(input.substr(piece.begin, piece.size));
   }
   return end(pieces_.empty() ? Outcome::kNothing : Outcome::kCommand);
@@ -191,22 +191,22 @@ Parser::Outcome Parser::more(size_t wanted) {
 }
 
 // Finds the text from at_ to the next CRLF, and moves at_ past it.
-Parser::Line Parser::find_line(std::string_view input, std::string_view& line) {
+Parser::LineStatus Parser::find_line(std::string_view input, std::string_view& line) {
   scanned_ = std::max(scanned_, at_);
   const size_t end = input.find('\r', scanned_);
   if (end != std::string_view::npos && end - at_ > bounds_.inline_bytes) {
-    return Line::kTooLong;
+    return LineStatus::kTooLong;
   }
   if (end == std::string_view::npos || end + 1 >= input.size()) {
     scanned_ = end == std::string_view::npos ? input.size() : end;
     if (input.size() - at_ > bounds_.inline_bytes) {
-      return Line::kTooLong;
+      return LineStatus::kTooLong;
     }
-    return Line::kMore;
+    return LineStatus::kMore;
   }
   line = input.substr(at_, end - at_);
   at_ = end + 2;  // like Redis, assume that '\n' follows the '\r'
-  return Line::kWhole;
+  return LineStatus::kWhole;
 }
 
 // The fast path for a header line such as "*3" or "$12", with up to four digits. Returns the number
@@ -237,9 +237,9 @@ Parser::Outcome Parser::read_count(std::string_view input) {
     return Outcome::kCommand;
   }
   std::string_view line;
-  const Line found = find_line(input, line);
-  if (found != Line::kWhole) {
-    if (found != Line::kMore) {
+  const LineStatus found = find_line(input, line);
+  if (found != LineStatus::kWhole) {
+    if (found != LineStatus::kMore) {
       return fail("too big mbulk count string");
     }
     return more(input.size() + 1);
@@ -255,9 +255,9 @@ Parser::Outcome Parser::read_count(std::string_view input) {
 
 Parser::Outcome Parser::read_length(std::string_view input) {
   std::string_view line;
-  const Line found = find_line(input, line);
-  if (found != Line::kWhole) {
-    if (found != Line::kMore) {
+  const LineStatus found = find_line(input, line);
+  if (found != LineStatus::kWhole) {
+    if (found != LineStatus::kMore) {
       return fail("too big bulk count string");
     }
     return more(input.size() + 1);
@@ -342,13 +342,14 @@ bool Parser::split_words(std::string_view line) {
 }
 
 size_t Parser::held_bytes() const {
-  return pieces_.capacity() * sizeof(Piece) + arguments_.capacity() * sizeof(std::string_view);
+  return pieces_.capacity() * sizeof(ArgumentSpan) +
+         arguments_.capacity() * sizeof(std::string_view);
 }
 
 void Parser::shrink() {
   ASSERT(done_, "the parser must not shrink in the middle of a command");
   if (std::max(pieces_.capacity(), arguments_.capacity()) > kPiecesKept) {
-    pieces_ = std::vector<Piece>();  // assigning {} would keep the memory
+    pieces_ = std::vector<ArgumentSpan>();  // assigning {} would keep the memory
     arguments_ = std::vector<std::string_view>();
     words_ = std::vector<std::string>();
   }

@@ -7,7 +7,7 @@
 //
 // The caller owns the input buffer. It passes all unconsumed bytes to next(), and the parsed
 // arguments point into them. The parser never allocates memory for a length that the client has
-// merely announced, and a command never exceeds Bounds::request_bytes.
+// merely announced, and a command never exceeds SizeLimits::request_bytes.
 //
 // The error messages are the same as in Redis, since clients and users know them. After an error
 // the beginning of the next command is unknown, so the connection has to end.
@@ -30,7 +30,7 @@ using redis::Reply;
 
 class Parser {
  public:
-  struct Bounds {
+  struct SizeLimits {
     size_t request_bytes = limits::kRequestBytesMax;
     size_t inline_bytes = limits::kRespInlineBytesMax;
     int64_t arguments = limits::kRespArgumentsMax;
@@ -44,8 +44,8 @@ class Parser {
     kError,    // see error()
   };
 
-  Parser() : Parser(Bounds{}) {}
-  explicit Parser(const Bounds& bounds) : bounds_(bounds) {}
+  Parser() : Parser(SizeLimits{}) {}
+  explicit Parser(const SizeLimits& bounds) : bounds_(bounds) {}
 
   // Parses the next command. `input` must begin where the last command ended. After the outcome
   // kMore, pass the same bytes again, followed by the new ones.
@@ -64,16 +64,16 @@ class Parser {
   // The memory that the parser uses, not counting the caller's input buffer.
   [[nodiscard]] size_t held_bytes() const;
   // Changes the size limits, for all input that is not parsed yet.
-  void set_bounds(const Bounds& bounds) { bounds_ = bounds; }
+  void set_bounds(const SizeLimits& bounds) { bounds_ = bounds; }
   // Frees memory that an unusually large command needed.
   void shrink();
 
  private:
-  struct Piece {
+  struct ArgumentSpan {
     size_t begin;
     size_t size;
   };
-  enum class Line : uint8_t { kWhole, kMore, kTooLong };
+  enum class LineStatus : uint8_t { kWhole, kMore, kTooLong };
 
   Outcome next_inline(std::string_view input);
   Outcome read_count(std::string_view input);
@@ -84,10 +84,10 @@ class Parser {
   Outcome fail(std::string text);
   Outcome fail_as_http();
   Outcome more(size_t wanted);
-  [[nodiscard]] Line find_line(std::string_view input, std::string_view& line);
+  [[nodiscard]] LineStatus find_line(std::string_view input, std::string_view& line);
   [[nodiscard]] bool split_words(std::string_view line);
 
-  Bounds bounds_;
+  SizeLimits bounds_;
   size_t at_ = 0;       // the offset up to which the input has been parsed
   size_t scanned_ = 0;  // the offset up to which the end of the line has been searched
   size_t wanted_ = 0;
@@ -95,7 +95,7 @@ class Parser {
   int64_t piece_bytes_ = -1;  // the length of the next argument; -1 before it is read
   bool done_ = true;          // the next call starts a new command
   bool is_first_ = true;      // no command has been parsed yet
-  std::vector<Piece> pieces_;
+  std::vector<ArgumentSpan> pieces_;
   std::vector<std::string_view> arguments_;
   std::vector<std::string> words_;  // the unquoted words of an inline command
   std::string error_;

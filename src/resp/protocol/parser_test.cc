@@ -15,7 +15,7 @@ namespace {
 
 // Returns each command as "[a][b]", followed by the error if there is one, or by "..." if the input
 // is incomplete. Each call to the parser gets a fresh copy, which exposes dangling views.
-std::string parsed(std::string_view text, size_t step, Parser::Bounds bounds = {}) {
+std::string parsed(std::string_view text, size_t step, Parser::SizeLimits bounds = {}) {
   Parser parser(bounds);
   std::string said;
   size_t begin = 0;
@@ -84,7 +84,7 @@ TEST(resp_parser, commands_are_parsed_however_the_input_is_split) {
 }
 
 TEST(resp_parser, lines_and_commands_have_size_limits) {
-  const Parser::Bounds small{.request_bytes = 64, .inline_bytes = 16, .arguments = 3};
+  const Parser::SizeLimits small{.request_bytes = 64, .inline_bytes = 16, .arguments = 3};
   const Row rows[] = {
       {"set aaaaaaaaaaaaaaaaaaaaaaaaaa", "Protocol error: too big inline request"},
       {"*11111111111111111111111111111", "Protocol error: too big mbulk count string"},
@@ -118,7 +118,7 @@ TEST(resp_parser, the_memory_for_many_arguments_is_freed_afterwards) {
     line += "a ";
   }
   for (const std::string& command : {array, line + "\r\n"}) {
-    Parser parser(Parser::Bounds{});
+    Parser parser(Parser::SizeLimits{});
     ASSERT_EQ(parser.next(command), Parser::Outcome::kCommand);
     EXPECT_GT(parser.held_bytes(), 100'000u);
     parser.shrink();

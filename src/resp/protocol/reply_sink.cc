@@ -13,7 +13,7 @@ using verb::Field;
 namespace {
 
 // Finds the cursor for the next page. The cursor is the first field of this page's last item.
-class PageEnd final : public verb::QuietSink {
+class PageEnd final : public verb::NullFieldSink {
  public:
   void begin_object(const Field&) override { is_new_ = true; }
   void text(const Field&, std::string_view value) override {
@@ -131,7 +131,7 @@ void ReplySink::end_object() {
 }
 
 void ReplySink::close_map() {
-  const Level level = levels_.back();
+  const OpenObject level = levels_.back();
   levels_.pop_back();
   std::string head;
   Reply(head, reply_.protocol()).map(level.fields);

@@ -39,7 +39,7 @@ class ReplySink final : public verb::FieldSink {
  private:
   // An object that is being written. A RESP map starts with its number of fields, so the header is
   // inserted only when the object ends.
-  struct Level {
+  struct OpenObject {
     size_t begin = 0;  // the offset of its first field in the reply
     size_t fields = 0;
   };
@@ -54,7 +54,7 @@ class ReplySink final : public verb::FieldSink {
 
   const std::string_view only_;  // the name of a top-level field; empty for all fields
   Reply& reply_;
-  std::vector<Level> levels_;
+  std::vector<OpenObject> levels_;
   std::vector<bool> flat_;  // for each open object, whether it is flattened into its parent
   // If only one field is wanted (`only_`), other top-level fields are written and then removed.
   // This is the offset of the field to remove next, or kNone.

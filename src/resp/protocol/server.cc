@@ -28,8 +28,8 @@ listener::Connections::Limits limits_of(const ServerOptions& options) {
 
 }  // namespace
 
-Server::Shared::Shared(listener::EventLoop loop, const env::Clock& clock, ServerOptions limit,
-                       Metrics* metrics)
+Server::SharedState::SharedState(listener::EventLoop loop, const env::Clock& clock,
+                                 ServerOptions limit, Metrics* metrics)
     : listener::Connections(std::move(loop), clock, limits_of(limit)), options(std::move(limit)) {
   if (metrics != nullptr) {
     open_gauge_ = &metrics->gauge("quorate_resp_connections", "Open connections of Redis clients.");
@@ -49,7 +49,7 @@ Server::Shared::Shared(listener::EventLoop loop, const env::Clock& clock, Server
   }
 }
 
-void Server::Shared::note_error(std::string_view text) {
+void Server::SharedState::note_error(std::string_view text) {
   const std::string_view word = text.substr(0, text.find(' '));
   for (const auto& [known, counter] : failed_total) {
     if (known == word) {
@@ -59,10 +59,10 @@ void Server::Shared::note_error(std::string_view text) {
   }
 }
 
-std::shared_ptr<listener::Connection> Server::Shared::make(std::unique_ptr<listener::Stream> stream,
-                                                           listener::Connection::Origin origin) {
+std::shared_ptr<listener::Connection> Server::SharedState::make(
+    std::unique_ptr<listener::Stream> stream, listener::Connection::Origin origin) {
   auto connection = std::make_shared<Connection>(
-      std::static_pointer_cast<Shared>(shared_from_this()), std::move(stream), origin);
+      std::static_pointer_cast<SharedState>(shared_from_this()), std::move(stream), origin);
   connection->begin_session();
   return connection;
 }
@@ -70,14 +70,14 @@ std::shared_ptr<listener::Connection> Server::Shared::make(std::unique_ptr<liste
 Server::Server(listener::EventLoop loop, const env::Clock& clock, ServerOptions options,
                Metrics* metrics) {
   auto at_end_of_turn = std::move(options.at_end_of_turn);
-  shared_ = std::make_shared<Shared>(std::move(loop), clock, std::move(options), metrics);
+  shared_ = std::make_shared<SharedState>(std::move(loop), clock, std::move(options), metrics);
   shared_->set_end_of_turn(std::move(at_end_of_turn));
   shared_->start_sweeping();
 }
 
 Server::~Server() { shared_->stop(); }
 
-void Server::set_sessions(SessionMaker maker) { shared_->make_session = std::move(maker); }
+void Server::set_sessions(SessionFactory maker) { shared_->make_session = std::move(maker); }
 
 Result<uint16_t> Server::listen(const listener::ListenOptions& options) {
   ASSERT(shared_->make_session, "set_sessions() must be called first");
@@ -105,6 +105,8 @@ uint64_t Server::refused() const { return shared_->refused(); }
 uint64_t Server::received_bytes() const { return shared_->traffic.received; }
 uint64_t Server::sent_bytes() const { return shared_->traffic.sent; }
 size_t Server::connections_max() const { return shared_->options.connections_max; }
-listener::ByteShare Server::input_share() const { return listener::ByteShare(shared_->input()); }
+listener::ByteReservation Server::input_share() const {
+  return listener::ByteReservation(shared_->input());
+}
 
 }  // namespace quorate::resp

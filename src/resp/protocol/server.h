@@ -69,7 +69,7 @@ class Server {
   Server& operator=(const Server&) = delete;
 
   // Sets the function that creates the Session of each new connection. Call it before listen().
-  void set_sessions(SessionMaker maker);
+  void set_sessions(SessionFactory maker);
   // Starts listening, and returns the port that was bound. It may be called for several addresses.
   [[nodiscard]] Result<uint16_t> listen(const listener::ListenOptions& options);
   // Serves a connection that was accepted elsewhere. `port` is the local port on which it arrived.
@@ -88,12 +88,12 @@ class Server {
   [[nodiscard]] size_t connections_max() const;
   // Returns a share of the memory limit for buffered input. A session uses it to account for
   // commands that it keeps, such as those queued in a MULTI.
-  [[nodiscard]] listener::ByteShare input_share() const;
+  [[nodiscard]] listener::ByteReservation input_share() const;
 
-  struct Shared;
+  struct SharedState;
 
  private:
-  std::shared_ptr<Shared> shared_;
+  std::shared_ptr<SharedState> shared_;
 };
 
 }  // namespace quorate::resp

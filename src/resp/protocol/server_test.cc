@@ -21,33 +21,33 @@ namespace {
 //   mute, unmute, skip   control whether replies are sent
 class EchoSession final : public Session {
  public:
-  using Held = std::map<std::string, std::pair<std::shared_ptr<Connection>, Ticket>>;
+  using Held = std::map<std::string, std::pair<std::shared_ptr<Connection>, ReplyTicket>>;
   EchoSession(Connection& connection, Held& held, int& gone)
       : connection_(connection), held_(held), gone_(gone) {}
 
-  Taken take_command(Arguments arguments) override {
+  AcceptResult take_command(Arguments arguments) override {
     const std::string_view verb = arguments[0];
     if (verb == "later" || verb == "much") {
       const size_t expected = verb == "much" ? limits::kRespOutputBytesMax : 0;
       held_[std::string(arguments[1])] = {connection_.shared_from_this(),
                                           connection_.begin(nullptr, expected)};
-      return Taken::kYes;
+      return AcceptResult::kYes;
     }
     if (connection_.in_flight() > 0 && verb == "wait") {
-      return Taken::kLater;
+      return AcceptResult::kLater;
     }
     if (verb == "mute" || verb == "unmute") {
       connection_.mute(verb == "mute");
     } else if (verb == "skip") {
       connection_.skip_next();
-      return Taken::kYes;
+      return AcceptResult::kYes;
     }
     const std::string text = verb == "big" ? std::string(600'000, 'x') : std::string(verb);
     connection_.finish(connection_.begin(nullptr), [&](Reply& reply) { reply.simple(text); });
     if (verb == "end") {
       connection_.end();
     }
-    return Taken::kYes;
+    return AcceptResult::kYes;
   }
 
   void on_gone() override { ++gone_; }

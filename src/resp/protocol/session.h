@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Session: executes the commands of one connection, whereas the Connection only parses them and
-// sends the replies. The Server's SessionMaker creates one for each connection.
+// sends the replies. The Server's SessionFactory creates one for each connection.
 #pragma once
 
 #include <cstdint>
@@ -15,7 +15,7 @@ class Connection;
 
 class Session {
  public:
-  enum class Taken : uint8_t {
+  enum class AcceptResult : uint8_t {
     kYes,    // the command has been answered, or its reply slot is reserved
     kLater,  // nothing was done; the command is offered again when a reply is finished
   };
@@ -23,7 +23,7 @@ class Session {
   // Handles one command. The arguments are only valid during the call. The session may postpone the
   // command (kLater) only while another command is in flight, because that command's completion
   // triggers the retry.
-  [[nodiscard]] virtual Taken take_command(Arguments arguments) = 0;
+  [[nodiscard]] virtual AcceptResult take_command(Arguments arguments) = 0;
   // Called when the connection has no more commands to offer for now. The session should then send
   // the commands that it has batched. Returns true if it has sent any, and so may accept more.
   [[nodiscard]] virtual bool send_gathered() { return false; }
@@ -43,6 +43,6 @@ class Session {
 
 // Creates the session for a connection. The connection owns the session, so the session must not
 // hold an owning reference to the connection.
-using SessionMaker = UniqueFunction<std::unique_ptr<Session>(Connection&)>;
+using SessionFactory = UniqueFunction<std::unique_ptr<Session>(Connection&)>;
 
 }  // namespace quorate::resp

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Shared: the options and metrics that all connections of one Server share. Only this folder uses
-// it.
+// SharedState: the options and metrics that all connections of one Server share. Only this folder
+// uses it.
 #pragma once
 
 #include <memory>
@@ -13,8 +13,9 @@
 
 namespace quorate::resp {
 
-struct Server::Shared final : listener::Connections {
-  Shared(listener::EventLoop loop, const env::Clock& clock, ServerOptions limit, Metrics* metrics);
+struct Server::SharedState final : listener::Connections {
+  SharedState(listener::EventLoop loop, const env::Clock& clock, ServerOptions limit,
+              Metrics* metrics);
 
   [[nodiscard]] std::shared_ptr<listener::Connection> make(
       std::unique_ptr<listener::Stream> stream, listener::Connection::Origin origin) override;
@@ -22,7 +23,7 @@ struct Server::Shared final : listener::Connections {
   void note_error(std::string_view text);
 
   const ServerOptions options;
-  SessionMaker make_session;
+  SessionFactory make_session;
   // The counters that note_error() increments, by the error code at the start of the reply.
   std::vector<std::pair<std::string_view, Counter*>> failed_total;
 };

@@ -29,7 +29,7 @@ class TestClock final : public env::Clock {
 
 // The state of a fake socket: the bytes in both directions, and how the client (the peer) behaves.
 // It outlives the TestStream, so a test can inspect it after the connection has closed.
-struct Wire {
+struct FakeSocket {
   std::string said;  // bytes that the peer has sent and the server has not read
   std::string told;  // bytes that the peer has received
   std::string on_the_way;
@@ -44,7 +44,7 @@ struct Wire {
 
 class TestStream final : public listener::Stream {
  public:
-  TestStream(boost::asio::io_context& loop, std::shared_ptr<Wire> wire)
+  TestStream(boost::asio::io_context& loop, std::shared_ptr<FakeSocket> wire)
       : loop_(loop), wire_(std::move(wire)) {}
 
   void handshake(UniqueFunction<void(const listener::IoError&)> done) override {
@@ -77,7 +77,7 @@ class TestStream final : public listener::Stream {
   [[nodiscard]] std::string peer() const override { return "192.0.2.1:4000"; }
 
   // Completes the server's pending read or write, if possible. Call it after changing the state of
-  // the fake socket (Wire).
+  // the fake socket (FakeSocket).
   void pump() {
     if (read_ && (wire_->closed || wire_->hung_up || !wire_->said.empty())) {
       const size_t size = std::min(into_.size(), wire_->said.size());
@@ -109,7 +109,7 @@ class TestStream final : public listener::Stream {
   }
 
   boost::asio::io_context& loop_;
-  std::shared_ptr<Wire> wire_;
+  std::shared_ptr<FakeSocket> wire_;
   boost::asio::mutable_buffer into_;
   Done read_;
   std::vector<boost::asio::const_buffer> pieces_;
@@ -121,7 +121,7 @@ class TestPeer {
  public:
   template <class Server>
   TestPeer(boost::asio::io_context& loop, Server& server)
-      : loop_(loop), wire_(std::make_shared<Wire>()) {
+      : loop_(loop), wire_(std::make_shared<FakeSocket>()) {
     auto stream = std::make_unique<TestStream>(loop, wire_);
     stream_ = stream.get();
     server.adopt(std::move(stream), 7001);
@@ -159,7 +159,7 @@ class TestPeer {
     wire_->hung_up = true;
     run();
   }
-  [[nodiscard]] const Wire& wire() const { return *wire_; }
+  [[nodiscard]] const FakeSocket& wire() const { return *wire_; }
 
  private:
   void run() {
@@ -171,7 +171,7 @@ class TestPeer {
   }
 
   boost::asio::io_context& loop_;
-  std::shared_ptr<Wire> wire_;
+  std::shared_ptr<FakeSocket> wire_;
   TestStream* stream_;
 };
 

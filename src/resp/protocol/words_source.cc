@@ -33,9 +33,9 @@ bool has_structs(const FieldInfo& field) {
 }
 
 // Wraps one argument as an element of a list field. The element can be read as text or as a number.
-class WordItem final : public verb::FieldSource {
+class ArgumentItem final : public verb::FieldSource {
  public:
-  explicit WordItem(std::string_view word) : word_(word) {}
+  explicit ArgumentItem(std::string_view word) : word_(word) {}
   std::optional<std::string_view> text(const Field&) override { return word_; }
   std::optional<uint64_t> number(const Field&) override {
     uint64_t number = 0;
@@ -65,7 +65,8 @@ std::string_view word_of(const FieldInfo& field) {
   return field.rule->word.empty() ? field.name : field.rule->word;
 }
 
-WordsSource::WordsSource(Arguments arguments, std::span<const FieldInfo> fields) : fields_(fields) {
+ArgumentSource::ArgumentSource(Arguments arguments, std::span<const FieldInfo> fields)
+    : fields_(fields) {
   size_t at = 0;
   for (const FieldInfo& field : fields) {
     if (!field.is_required) {
@@ -84,7 +85,7 @@ WordsSource::WordsSource(Arguments arguments, std::span<const FieldInfo> fields)
   take_options(arguments.subspan(at));
 }
 
-const FieldInfo* WordsSource::option(std::string_view word) const {
+const FieldInfo* ArgumentSource::option(std::string_view word) const {
   for (const FieldInfo& field : fields_) {
     if (!field.is_required && is_word(word, word_of(field))) {
       return &field;
@@ -93,7 +94,7 @@ const FieldInfo* WordsSource::option(std::string_view word) const {
   return nullptr;
 }
 
-void WordsSource::take_options(Arguments arguments) {
+void ArgumentSource::take_options(Arguments arguments) {
   for (size_t at = 0; at < arguments.size(); ++at) {
     const FieldInfo* const field = option(arguments[at]);
     if (field == nullptr) {
@@ -121,25 +122,25 @@ void WordsSource::take_options(Arguments arguments) {
   }
 }
 
-const WordsSource::Given* WordsSource::find(const Field& field) const {
-  const auto found = std::find_if(given_.begin(), given_.end(), [&field](const Given& given) {
-    return given.name == field.name;
-  });
+const ArgumentSource::NamedArguments* ArgumentSource::find(const Field& field) const {
+  const auto found =
+      std::find_if(given_.begin(), given_.end(),
+                   [&field](const NamedArguments& given) { return given.name == field.name; });
   if (found == given_.end()) {
     return nullptr;
   }
   return &*found;
 }
 
-std::optional<std::string_view> WordsSource::text(const Field& field) {
-  const Given* const given = find(field);
+std::optional<std::string_view> ArgumentSource::text(const Field& field) {
+  const NamedArguments* const given = find(field);
   if (given == nullptr || given->words.empty()) {
     return std::nullopt;
   }
   return given->words.front();
 }
 
-std::optional<uint64_t> WordsSource::number(const Field& field) {
+std::optional<uint64_t> ArgumentSource::number(const Field& field) {
   const auto word = text(field);
   uint64_t number = 0;
   if (word.has_value() && !read_count(*word, number)) {
@@ -151,7 +152,7 @@ std::optional<uint64_t> WordsSource::number(const Field& field) {
   return number;
 }
 
-std::optional<Duration> WordsSource::duration(const Field& field) {
+std::optional<Duration> ArgumentSource::duration(const Field& field) {
   const std::optional<uint64_t> millis = number(field);
   if (millis.has_value() && *millis > static_cast<uint64_t>(limits::kTtlMillisMax)) {
     note(not_an_integer());
@@ -163,8 +164,8 @@ std::optional<Duration> WordsSource::duration(const Field& field) {
   return Duration::millis(static_cast<int64_t>(*millis));
 }
 
-std::optional<bool> WordsSource::flag(const Field& field) {
-  const Given* const given = find(field);
+std::optional<bool> ArgumentSource::flag(const Field& field) {
+  const NamedArguments* const given = find(field);
   if (given == nullptr) {
     return std::nullopt;
   }
@@ -180,28 +181,28 @@ std::optional<bool> WordsSource::flag(const Field& field) {
   return is_yes;
 }
 
-void WordsSource::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
+void ArgumentSource::list(const Field& field, UniqueFunction<void(FieldSource&)> each) {
   const auto info = std::ranges::find(fields_, field.name, &FieldInfo::name);
   const auto read = [&](FieldSource&& item) {
     each(item);
     note(item.finish());
   };
-  for (const Given& given : given_) {
+  for (const NamedArguments& given : given_) {
     if (given.name != field.name) {
       continue;
     }
     if (!info->is_required && has_structs(*info)) {
-      read(WordsSource(given.words, info->items));
+      read(ArgumentSource(given.words, info->items));
       continue;
     }
     for (const std::string_view word : given.words) {
-      read(WordItem(word));
+      read(ArgumentItem(word));
     }
   }
 }
 
-void WordsSource::pairs(const Field& field, Pairs each) {
-  for (const Given& given : given_) {
+void ArgumentSource::pairs(const Field& field, Pairs each) {
+  for (const NamedArguments& given : given_) {
     if (given.name == field.name) {
       each(given.words[0], given.words[1]);
     }

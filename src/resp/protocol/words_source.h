@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// WordsSource: reads the fields of a service's request struct from the arguments of a Redis
+// ArgumentSource: reads the fields of a service's request struct from the arguments of a Redis
 // command. Required fields come first, by position; the others follow by name, in any order.
 //
 //   QUEUE.EXTEND jobs 1-17-42 1-18-43 LEASE 60000
@@ -21,11 +21,11 @@
 
 namespace quorate::resp {
 
-class WordsSource final : public verb::FieldSource {
+class ArgumentSource final : public verb::FieldSource {
  public:
   // `arguments` must not include the name of the command. They and `fields` must outlive the
   // object.
-  WordsSource(Arguments arguments, std::span<const verb::FieldInfo> fields);
+  ArgumentSource(Arguments arguments, std::span<const verb::FieldInfo> fields);
 
   std::optional<std::string_view> text(const verb::Field& field) override;
   std::optional<uint64_t> number(const verb::Field& field) override;
@@ -36,7 +36,7 @@ class WordsSource final : public verb::FieldSource {
   [[nodiscard]] Status finish() override { return noted(); }
 
  private:
-  struct Given {
+  struct NamedArguments {
     std::string_view name;
     Arguments words;
   };
@@ -44,17 +44,17 @@ class WordsSource final : public verb::FieldSource {
   [[nodiscard]] const verb::FieldInfo* option(std::string_view word) const;
   void take_options(Arguments arguments);
   // Returns the arguments that were given for this field, or null if there are none.
-  [[nodiscard]] const Given* find(const verb::Field& field) const;
+  [[nodiscard]] const NamedArguments* find(const verb::Field& field) const;
 
   std::span<const verb::FieldInfo> fields_;
-  std::vector<Given> given_;
+  std::vector<NamedArguments> given_;
 };
 
 // Parses `arguments`, which must not include the command's name, into the request struct `value`.
 template <class T>
 [[nodiscard]] Status read_words(Arguments arguments, T& value) {
   static const std::vector<verb::FieldInfo> kFields = verb::fields_of_struct<T>();
-  WordsSource source(arguments, kFields);
+  ArgumentSource source(arguments, kFields);
   verb::FieldInput input(source);
   T::fields(value, input);
   return source.finish();

@@ -14,11 +14,11 @@ namespace {
 // The size limits of one page of changes. A single change may be larger.
 constexpr uint64_t kPageChanges = 4'096;
 constexpr uint64_t kPageBytes = 1024 * 1024;
-// After delivering changes for this long, the Feed yields to the event loop.
+// After delivering changes for this long, the ChangeFeed yields to the event loop.
 constexpr Duration kTurnTime = Duration::millis(5);
 constexpr uint64_t kChangesPerClock = 16;
-// The Feed polls for changes at this interval, because notifications are not enough. None is sent
-// when a snapshot replaces the local replica's state, and those from the leader can get lost.
+// The ChangeFeed polls for changes at this interval, because notifications are not enough. None is
+// sent when a snapshot replaces the local replica's state, and those from the leader can get lost.
 constexpr Duration kCheckInterval = Duration::seconds(1);
 // The pause between queries to the leader, so that a busy group is not queried for each entry.
 constexpr Duration kAskPause = Duration::millis(1);
@@ -30,19 +30,19 @@ bool is_message(kv::Change::Kind kind) {
 
 }  // namespace
 
-Feed::~Feed() {
+ChangeFeed::~ChangeFeed() {
   if (is_listening_) {
     kv_.proposer().remove_listener(*this);
   }
 }
 
-void Feed::follow(GroupId group, Revision after, Listener& listener) {
+void ChangeFeed::follow(GroupId group, Revision after, Listener& listener) {
   if (!std::exchange(is_listening_, true)) {
     kv_.proposer().add_listener(*this);
   }
-  Follower* const follower = find(group, listener);
+  FeedCursor* const follower = find(group, listener);
   if (follower == nullptr) {
-    sources_[group].followers.push_back(std::make_unique<Follower>(&listener, after));
+    sources_[group].followers.push_back(std::make_unique<FeedCursor>(&listener, after));
   } else if (follower->after <= after) {
     return;
   } else if (follower->after.value() - after.value() <= kPageChanges) {
@@ -53,14 +53,14 @@ void Feed::follow(GroupId group, Revision after, Listener& listener) {
   read_soon(group);
 }
 
-void Feed::leave(GroupId group, Listener& listener) {
-  if (Follower* const follower = find(group, listener)) {
+void ChangeFeed::leave(GroupId group, Listener& listener) {
+  if (FeedCursor* const follower = find(group, listener)) {
     follower->listener = nullptr;
   }
 }
 
-void Feed::reach(GroupId group, Revision revision, Listener& listener,
-                 UniqueFunction<void()> done) {
+void ChangeFeed::reach(GroupId group, Revision revision, Listener& listener,
+                       UniqueFunction<void()> done) {
   if (find(group, listener) == nullptr) {
     follow(group, revision, listener);
   }
@@ -68,8 +68,8 @@ void Feed::reach(GroupId group, Revision revision, Listener& listener,
   read_soon(group);
 }
 
-Feed::Follower* Feed::find(GroupId group, const Listener& listener) {
-  for (const std::unique_ptr<Follower>& follower : sources_[group].followers) {
+ChangeFeed::FeedCursor* ChangeFeed::find(GroupId group, const Listener& listener) {
+  for (const std::unique_ptr<FeedCursor>& follower : sources_[group].followers) {
     if (follower->listener == &listener) {
       return follower.get();
     }
@@ -77,7 +77,7 @@ Feed::Follower* Feed::find(GroupId group, const Listener& listener) {
   return nullptr;
 }
 
-void Feed::on_applied(GroupId group) {
+void ChangeFeed::on_applied(GroupId group) {
   const auto found = sources_.find(group);
   if (found != sources_.end() && !found->second.followers.empty()) {
     const Duration rest = found->second.rested_at - clock_.now();
@@ -89,7 +89,7 @@ void Feed::on_applied(GroupId group) {
   }
 }
 
-void Feed::read_soon(GroupId group) {
+void ChangeFeed::read_soon(GroupId group) {
   if (!std::exchange(sources_[group].is_deferred, true)) {
     timer_.defer(lifetime_.guard([this, group] {
       sources_[group].is_deferred = false;
@@ -98,7 +98,7 @@ void Feed::read_soon(GroupId group) {
   }
 }
 
-void Feed::read_within(GroupId group, Duration time) {
+void ChangeFeed::read_within(GroupId group, Duration time) {
   const Instant when = clock_.now() + time;
   if (when >= sources_[group].timer_at) {
     return;
@@ -112,7 +112,7 @@ void Feed::read_within(GroupId group, Duration time) {
   }));
 }
 
-void Feed::read(GroupId group) {
+void ChangeFeed::read(GroupId group) {
   report(group);
   auto& followers = sources_[group].followers;
   std::erase_if(followers, [](const auto& each) { return each->listener == nullptr; });
@@ -120,7 +120,7 @@ void Feed::read(GroupId group) {
     return;
   }
   Revision after = followers.front()->after;
-  for (const std::unique_ptr<Follower>& follower : followers) {
+  for (const std::unique_ptr<FeedCursor>& follower : followers) {
     after = std::min(after, follower->after);
   }
   const state::LocalRead here =
@@ -137,17 +137,17 @@ void Feed::read(GroupId group) {
 
 // Reads the next page of changes from the local replica, and delivers it. The page is copied first,
 // because a listener may run a command that changes the history.
-void Feed::read_replica(GroupId group, const kv::State& state, Revision after) {
-  const kv::History& history = history_of(state);
+void ChangeFeed::read_replica(GroupId group, const kv::State& state, Revision after) {
+  const kv::ChangeHistory& history = history_of(state);
   const Revision end = state.history().end();
   ASSERT(history.begin() <= after, "invariant 2: lost changes must be reported as a gap");
   if (history.end() <= after) {
     return deliver(group, after, {.through = end, .revision = end});
   }
-  kv::Trailed page{.through = after, .revision = end};
+  kv::ChangeFeedPage page{.through = after, .revision = end};
   std::deque<std::string> texts;
-  kv::PageRoom room(kPageBytes);
-  const bool is_complete = history.visit(after, [&](const kv::History::Entry& entry) {
+  kv::PageBudget room(kPageBytes);
+  const bool is_complete = history.visit(after, [&](const kv::ChangeHistory::Entry& entry) {
     kv::Change change = entry.change;
     const std::string_view value = is_message(change.kind) ? change.value : "";
     if (!room.try_reserve(kPageBytes / kPageChanges + change.key.size() + value.size())) {
@@ -168,14 +168,14 @@ void Feed::read_replica(GroupId group, const kv::State& state, Revision after) {
   deliver(group, after, page);
 }
 
-void Feed::ask_leader(GroupId group, Revision after) {
-  Source& source = sources_[group];
+void ChangeFeed::ask_leader(GroupId group, Revision after) {
+  GroupFeed& source = sources_[group];
   source.is_stale = std::exchange(source.is_asking, true);
   if (source.is_stale) {
     return;
   }
-  const auto on_answer = [this, group, after](const Result<kv::Trailed>& page,
-                                              const state::Origin&) {
+  const auto on_answer = [this, group, after](const Result<kv::ChangeFeedPage>& page,
+                                              const state::AnswerOrigin&) {
     if (page.status().code() == Code::kPreconditionFailed) {
       return skip_lost(group, after);
     }
@@ -190,10 +190,10 @@ void Feed::ask_leader(GroupId group, Revision after) {
 
 // Handles the case that the leader no longer has the changes after the revision `after`. Listeners
 // that still need those changes skip ahead to the group's current revision, and will get on_gap().
-void Feed::skip_lost(GroupId group, Revision after) {
+void ChangeFeed::skip_lost(GroupId group, Revision after) {
   const auto on_answer = [this, group, after](const Result<kv::Usage>& usage,
-                                              const state::Origin&) {
-    for (const std::unique_ptr<Follower>& follower : sources_[group].followers) {
+                                              const state::AnswerOrigin&) {
+    for (const std::unique_ptr<FeedCursor>& follower : sources_[group].followers) {
       if (usage.ok() && follower->after <= after) {
         follower->after = usage->revision;
         follower->has_gap = true;
@@ -205,8 +205,8 @@ void Feed::skip_lost(GroupId group, Revision after) {
   kv_.stats_of(group, {}, {}, lifetime_.guard(on_answer));
 }
 
-void Feed::end_question(GroupId group, bool is_answered) {
-  Source& source = sources_[group];
+void ChangeFeed::end_question(GroupId group, bool is_answered) {
+  GroupFeed& source = sources_[group];
   ASSERT(source.is_asking);
   source.is_asking = false;
   source.rested_at = clock_.now() + kAskPause;
@@ -219,13 +219,13 @@ void Feed::end_question(GroupId group, bool is_answered) {
   }
 }
 
-void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
+void ChangeFeed::deliver(GroupId group, Revision after, const kv::ChangeFeedPage& page) {
   const auto& followers = sources_[group].followers;
   // A callback may rewind a listener, by calling follow() with a revision older than this page.
   // That listener must get the older changes first, so it gets nothing more from this page.
-  const auto advance = [&](Revision to, const kv::Trailed::Entry* entry) {
+  const auto advance = [&](Revision to, const kv::ChangeFeedPage::Entry* entry) {
     for (size_t at = 0; at < followers.size(); ++at) {
-      Follower& follower = *followers[at];
+      FeedCursor& follower = *followers[at];
       if (follower.listener != nullptr && after <= follower.after && follower.after < to) {
         follower.after = to;
         if (entry != nullptr) {
@@ -240,7 +240,7 @@ void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
   // take long. Key changes are cheap, so the clock is read less often for them.
   const uint64_t changes_per_clock = only_messages_ ? 1 : kChangesPerClock;
   uint64_t count = 0;
-  for (const kv::Trailed::Entry& entry : page.entries) {
+  for (const kv::ChangeFeedPage::Entry& entry : page.entries) {
     if (count > 0 && count % changes_per_clock == 0 && clock_.now() > end) {
       return read_soon(group);
     }
@@ -256,10 +256,10 @@ void Feed::deliver(GroupId group, Revision after, const kv::Trailed& page) {
 
 // Calls on_gap() for each listener that has missed changes. Also notifies the listeners that wait
 // for a revision (see reach()) and have now received it.
-void Feed::report(GroupId group) {
+void ChangeFeed::report(GroupId group) {
   const auto& followers = sources_[group].followers;
   for (size_t at = 0; at < followers.size(); ++at) {
-    Follower& follower = *followers[at];
+    FeedCursor& follower = *followers[at];
     if (follower.listener != nullptr && std::exchange(follower.has_gap, false)) {
       follower.listener->on_gap(group);
     }

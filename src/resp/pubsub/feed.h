@@ -1,16 +1,18 @@
 // SPDX-License-Identifier: Apache-2.0
-// Feed: follows the committed changes of Raft groups, and passes them to the code that wakes
+// ChangeFeed: follows the committed changes of Raft groups, and passes them to the code that wakes
 // blocked clients, delivers Pub/Sub messages and sends CLIENT TRACKING invalidations.
 //
-// The Feed reads the local replica's change history after each applied entry. If this node has no
-// replica, or the history does not reach back far enough, the Feed queries the leader. The leader
-// then notifies this node of the group's next entry. A group without listeners costs nothing.
+// The ChangeFeed reads the local replica's change history after each applied entry. If this node
+// has no replica, or the history does not reach back far enough, the ChangeFeed queries the leader.
+// The leader then notifies this node of the group's next entry. A group without listeners costs
+// nothing.
 //
 // Invariants:
 //   1. A listener receives the changes of a group in the order of their revisions. Depending on its
-//      Content, a Feed delivers either key changes (without values) or Pub/Sub messages.
+//      FeedContent, a ChangeFeed delivers either key changes (without values) or Pub/Sub messages.
 //   2. If changes are lost, the listener gets on_gap(), and then the changes after the gap.
-//   3. No callback runs inside a call of the Feed, and every callback may call the Feed.
+//   3. No callback runs inside a call of the ChangeFeed, and every callback may call the
+//      ChangeFeed.
 #pragma once
 
 #include <map>
@@ -23,7 +25,7 @@
 
 namespace quorate::resp {
 
-class Feed final : private state::AppliedListener {
+class ChangeFeed final : private state::AppliedListener {
  public:
   class Listener {
    public:
@@ -35,14 +37,14 @@ class Feed final : private state::AppliedListener {
     virtual void on_gap(GroupId) = 0;
   };
 
-  enum class Content : uint8_t { kKeys, kMessages };
+  enum class FeedContent : uint8_t { kKeys, kMessages };
 
-  Feed(Backend& backend, Content content)
+  ChangeFeed(Backend& backend, FeedContent content)
       : kv_(backend.kv),
         clock_(backend.clock),
         timer_(backend.timer),
-        only_messages_(content == Content::kMessages) {}
-  ~Feed() override;
+        only_messages_(content == FeedContent::kMessages) {}
+  ~ChangeFeed() override;
 
   // Subscribes the listener to the group's changes after the revision `after`. A listener that is
   // already past `after` receives those changes again. If there are too many changes to repeat, the
@@ -56,16 +58,16 @@ class Feed final : private state::AppliedListener {
   void reach(GroupId group, Revision revision, Listener& listener, UniqueFunction<void()> done);
 
  private:
-  struct Follower {
+  struct FeedCursor {
     Listener* listener = nullptr;  // null after leave()
     Revision after = {};
     bool has_gap = false;
     std::multimap<Revision, UniqueFunction<void()>> goals = {};
   };
-  struct Source {
+  struct GroupFeed {
     // The listeners of this group (not Raft followers). leave() only marks an element, and read()
     // removes it later. So a loop by index stays valid even if a callback calls leave().
-    std::vector<std::unique_ptr<Follower>> followers;
+    std::vector<std::unique_ptr<FeedCursor>> followers;
     bool is_deferred = false;
     bool is_asking = false;  // a query to the leader is in flight
     bool is_stale = false;   // the group has changed since that query was sent
@@ -74,12 +76,12 @@ class Feed final : private state::AppliedListener {
   };
 
   void on_applied(GroupId group) override;
-  [[nodiscard]] Follower* find(GroupId group, const Listener& listener);
+  [[nodiscard]] FeedCursor* find(GroupId group, const Listener& listener);
   void read(GroupId group);
   void read_soon(GroupId group);
   void read_within(GroupId group, Duration time);
   void read_replica(GroupId group, const kv::State& state, Revision after);
-  [[nodiscard]] const kv::History& history_of(const kv::State& state) const {
+  [[nodiscard]] const kv::ChangeHistory& history_of(const kv::State& state) const {
     if (only_messages_) {
       return state.messages();
     }
@@ -88,14 +90,14 @@ class Feed final : private state::AppliedListener {
   void ask_leader(GroupId group, Revision after);
   void skip_lost(GroupId group, Revision after);
   void end_question(GroupId group, bool is_answered);
-  void deliver(GroupId group, Revision after, const kv::Trailed& page);
+  void deliver(GroupId group, Revision after, const kv::ChangeFeedPage& page);
   void report(GroupId group);
 
   kv::Api& kv_;
   const env::Clock& clock_;
   env::Timer& timer_;
   const bool only_messages_;
-  std::map<GroupId, Source> sources_;  // never shrinks
+  std::map<GroupId, GroupFeed> sources_;  // never shrinks
   bool is_listening_ = false;
   ObjectLifetime lifetime_;
 };

@@ -134,8 +134,8 @@ void run_master_address(Client& client, Arguments arguments, Reply& reply) {
   reply.field(node->host, std::to_string(node->port));
 }
 
-void start_sentinels(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_sentinels(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   if (!is_master_name(client, arguments[2])) {
     return place.fail(kNoSuchMaster);
   }
@@ -171,16 +171,16 @@ void run_sentinel_role(Client& client, Arguments, Reply& reply) {
   }
 }
 
-std::vector<Row> rows_named(std::span<const Row> rows,
-                            std::initializer_list<std::string_view> names) {
-  std::vector<Row> found;
-  std::ranges::copy_if(rows, std::back_inserter(found), [names](const Row& row) {
+std::vector<CommandSpec> rows_named(std::span<const CommandSpec> rows,
+                                    std::initializer_list<std::string_view> names) {
+  std::vector<CommandSpec> found;
+  std::ranges::copy_if(rows, std::back_inserter(found), [names](const CommandSpec& row) {
     return std::ranges::find(names, row.name) != names.end();
   });
   return found;
 }
 
-constexpr Row kSentinelRows[] = {
+constexpr CommandSpec kSentinelRows[] = {
     {"get-master-addr-by-name", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
      "Returns the address of the node that acts as the master.", run_master_address},
     {"master", 3, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
@@ -198,7 +198,7 @@ constexpr Row kSentinelRows[] = {
     {"help", 2, kAnyTime, 0, 0, 0, "sentinel", "6.2.0", "Lists the subcommands.", run_help},
 };
 
-constexpr Row kSentinelCommands[] = {
+constexpr CommandSpec kSentinelCommands[] = {
     {"sentinel", -2, kAnyTime, 0, 0, 0, "sentinel", "2.8.4",
      "A container for Redis Sentinel commands.", kSentinelRows},
     {"role", 1, kFast | kAnyTime, 0, 0, 0, "server", "2.8.12",
@@ -207,21 +207,21 @@ constexpr Row kSentinelCommands[] = {
 
 }  // namespace
 
-std::span<const std::span<const Row>> sentinel_families() {
-  static const std::vector<Row> kConnection =
+std::span<const std::span<const CommandSpec>> sentinel_families() {
+  static const std::vector<CommandSpec> kConnection =
       rows_named(connection_rows(), {"ping", "auth", "hello", "quit"});
-  static const std::vector<Row> kServer = rows_named(server_rows(), {"info", "command"});
-  static const std::vector<Row> kChannels =
+  static const std::vector<CommandSpec> kServer = rows_named(server_rows(), {"info", "command"});
+  static const std::vector<CommandSpec> kChannels =
       rows_named(subscriber_rows(), {"subscribe", "psubscribe", "unsubscribe", "punsubscribe"});
-  static const Row kWholeClient = rows_named(connection_rows(), {"client"}).front();
-  static const std::vector<Row> kClientSubcommands = rows_named(
+  static const CommandSpec kWholeClient = rows_named(connection_rows(), {"client"}).front();
+  static const std::vector<CommandSpec> kClientSubcommands = rows_named(
       kWholeClient.action.subcommands, {"id", "getname", "setname", "setinfo", "info", "help"});
-  static const Row kClient = [] {
-    Row row = kWholeClient;
+  static const CommandSpec kClient = [] {
+    CommandSpec row = kWholeClient;
     row.action.subcommands = kClientSubcommands;
     return row;
   }();
-  static const std::span<const Row> kFamilies[] = {
+  static const std::span<const CommandSpec> kFamilies[] = {
       kSentinelCommands, kConnection, kServer, kChannels, {&kClient, 1}};
   return kFamilies;
 }

@@ -70,7 +70,7 @@ void push_bytes(Connection& connection, std::string_view bytes) {
 // ---- Subscriber ---------------------------------------------------------------------------------
 
 const Subscriber::Topics& Subscriber::begin(State state, Kind kind, Arguments names,
-                                            Ticket ticket) {
+                                            ReplyTicket ticket) {
   ASSERT(state != State::kIdle);
   ASSERT(state_ == State::kIdle && pending_ == nullptr);
   ASSERT(topics_.size() == count(Kind::kChannel) + count(Kind::kPattern) + count(Kind::kShard));
@@ -78,7 +78,7 @@ const Subscriber::Topics& Subscriber::begin(State state, Kind kind, Arguments na
     keyspace_ = scope_.keyspace();
   }
   state_ = state;
-  pending_ = std::make_unique<Pending>(ticket);
+  pending_ = std::make_unique<PendingSubscribe>(ticket);
   const bool subscribes = state == State::kSubscribing;
   Reply reply(pending_->confirmations, connection_.protocol());
   const auto add_confirmation = [&](std::optional<std::string_view> name) {
@@ -110,13 +110,13 @@ const Subscriber::Topics& Subscriber::begin(State state, Kind kind, Arguments na
 Subscriber::Topics Subscriber::confirm(const Subscriptions::Revisions& revisions) {
   ASSERT(state_ != State::kIdle && pending_ != nullptr);
   const bool subscribes = std::exchange(state_, State::kIdle) == State::kSubscribing;
-  const std::unique_ptr<Pending> pending = std::move(pending_);
+  const std::unique_ptr<PendingSubscribe> pending = std::move(pending_);
   // Messages were buffered while the SUBSCRIBE or UNSUBSCRIBE was pending. Keep the order of the
   // log: first the messages published before the command, then its confirmation, then the later
   // messages. A topic that the command adds gets only the later messages. A topic that it removes
   // gets only the earlier messages.
   const auto send_messages = [&](bool after_command) {
-    for (const Buffered& message : pending->messages) {
+    for (const BufferedMessage& message : pending->messages) {
       const bool is_after = message.revision > revisions.at(message.group);
       if (is_after == after_command && (!message.is_changing || is_after == subscribes)) {
         push_bytes(connection_, message.bytes);
@@ -138,7 +138,8 @@ Subscriber::Topics Subscriber::confirm(const Subscriptions::Revisions& revisions
 
 bool Subscriber::send(std::string_view topic, GroupId group, const kv::Change& message) {
   ASSERT((state_ == State::kIdle) == (pending_ == nullptr));
-  const size_t size = sizeof(Buffered) + topic.size() + message.key.size() + message.value.size();
+  const size_t size =
+      sizeof(BufferedMessage) + topic.size() + message.key.size() + message.value.size();
   const size_t wanted = size + (state_ == State::kIdle ? 0 : pending_->message_bytes);
   if (connection_.output_bytes() + wanted > kUnreadBytesMax || !connection_.has_room_for(wanted)) {
     return false;
@@ -185,7 +186,7 @@ bool Subscribers::is_local(std::string_view topic) const {
   return backend_.is_sentinel || is_for_invalidations(topic);
 }
 
-bool Subscribers::may_subscribe(const Scope& scope, std::string_view topic) const {
+bool Subscribers::may_subscribe(const ClientScope& scope, std::string_view topic) const {
   const std::string_view name = name_in(topic);
   return is_local(topic) ||
          (kind_of(topic) == Kind::kPattern ? scope.may(rights::kRead, literal_prefix(name))
@@ -231,11 +232,13 @@ std::string_view Subscribers::limit_error(const Subscriber& subscriber, Kind kin
   return "";
 }
 
-void Subscribers::subscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket) {
+void Subscribers::subscribe(Subscriber& subscriber, Kind kind, Arguments names,
+                            ReplyTicket ticket) {
   change(subscriber, Subscriber::State::kSubscribing, kind, names, ticket);
 }
 
-void Subscribers::unsubscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket) {
+void Subscribers::unsubscribe(Subscriber& subscriber, Kind kind, Arguments names,
+                              ReplyTicket ticket) {
   std::vector<std::string_view> all;
   if (names.empty()) {
     for (const std::string& topic : all_of_kind(subscriber.topics(), kind)) {
@@ -247,7 +250,7 @@ void Subscribers::unsubscribe(Subscriber& subscriber, Kind kind, Arguments names
 }
 
 void Subscribers::change(Subscriber& subscriber, Subscriber::State state, Kind kind,
-                         Arguments names, Ticket ticket) {
+                         Arguments names, ReplyTicket ticket) {
   members_.emplace(subscriber.connection().id(), &subscriber);
   const bool subscribes = state == Subscriber::State::kSubscribing;
   bool needs_groups = false;
@@ -332,7 +335,7 @@ bool Subscribers::update_count(kv::KeyspaceId keyspace, const std::string& topic
   if (is_local(topic)) {
     return false;
   }
-  Audience& audience = audiences_[keyspace];
+  KeyspaceSubscribers& audience = audiences_[keyspace];
   if (audience.subscriptions == nullptr) {
     // The Raft groups store this node's subscriptions under a listener id, which must be unique in
     // the cluster. Mix in the node's id, because nodes that start at about the same time may draw
@@ -362,7 +365,7 @@ size_t Subscribers::topics(Kind kind) const {
 // ---- Subscribers: messages ----------------------------------------------------------------------
 
 // The receivers are collected first, because sending may close any connection.
-void Subscribers::deliver(Audience& audience, GroupId group, const kv::Change& message) {
+void Subscribers::deliver(KeyspaceSubscribers& audience, GroupId group, const kv::Change& message) {
   struct Receiver {
     std::shared_ptr<Connection> connection;  // owns the subscriber
     Subscriber* subscriber;
@@ -460,7 +463,7 @@ void Subscribers::check_members() {
     if (backend_.gate == nullptr) {
       continue;
     }
-    Scope& scope = subscriber->scope();
+    ClientScope& scope = subscriber->scope();
     scope.recheck();
     const auto is_allowed = [&](const std::string& topic) { return may_subscribe(scope, topic); };
     if (scope.is_anonymous() || scope.keyspace() != subscriber->keyspace() ||
@@ -477,7 +480,7 @@ void Subscribers::check_members() {
 // subscriptions. References to `keep` are held until all groups have responded, so the caller can
 // use the deleter of `keep` as a completion callback.
 void Subscribers::close_audience(kv::KeyspaceId keyspace, const std::shared_ptr<void>& keep) {
-  Audience& audience = audiences_.at(keyspace);
+  KeyspaceSubscribers& audience = audiences_.at(keyspace);
   const bool has_rows = audience.subscriptions != nullptr &&
                         (!audience.topics.empty() || audience.subscriptions->batches() > 0);
   while (!audience.topics.empty()) {
@@ -506,7 +509,7 @@ void Subscribers::stop(UniqueFunction<void()> done) {
 namespace {
 
 template <Subscription kKind>
-void start_subscribe(Client& client, Arguments arguments, Ticket ticket) {
+void start_subscribe(Client& client, Arguments arguments, ReplyTicket ticket) {
   Context& context = client.context();
   const Arguments names = arguments.subspan(1);
   for (const std::string_view name : names) {
@@ -528,14 +531,14 @@ void start_subscribe(Client& client, Arguments arguments, Ticket ticket) {
 }
 
 template <Subscription kKind>
-void start_unsubscribe(Client& client, Arguments arguments, Ticket ticket) {
+void start_unsubscribe(Client& client, Arguments arguments, ReplyTicket ticket) {
   client.context().subscribers.unsubscribe(client.subscriber(), kKind, arguments.subspan(1),
                                            ticket);
 }
 
 constexpr uint32_t kSubscribes = kAnyTime | kNoMulti | kInPushMode;
 
-constexpr Row kSubscriberCommands[] = {
+constexpr CommandSpec kSubscriberCommands[] = {
     {"subscribe", -2, kSubscribes, 0, 0, 0, "pubsub", "2.0.0", "Subscribes to channels.",
      start_subscribe<Subscription::kChannel>},
     {"psubscribe", -2, kSubscribes, 0, 0, 0, "pubsub", "2.0.0",
@@ -552,6 +555,6 @@ constexpr Row kSubscriberCommands[] = {
 
 }  // namespace
 
-std::span<const Row> subscriber_rows() { return kSubscriberCommands; }
+std::span<const CommandSpec> subscriber_rows() { return kSubscriberCommands; }
 
 }  // namespace quorate::resp

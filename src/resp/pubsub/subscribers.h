@@ -47,11 +47,11 @@ class Subscriber {
   using Topics = std::set<std::string, std::less<>>;
   enum class State : uint8_t { kIdle, kSubscribing, kUnsubscribing };
 
-  Subscriber(Connection& connection, Scope& scope) : connection_(connection), scope_(scope) {}
+  Subscriber(Connection& connection, ClientScope& scope) : connection_(connection), scope_(scope) {}
 
   // Starts a SUBSCRIBE or UNSUBSCRIBE, as `state` says, and returns the topics that it adds or
   // removes. REQUIRES: state() is kIdle.
-  const Topics& begin(State state, Kind kind, Arguments names, Ticket ticket);
+  const Topics& begin(State state, Kind kind, Arguments names, ReplyTicket ticket);
   // Completes the pending SUBSCRIBE or UNSUBSCRIBE, and returns the topics that it has removed.
   // `revisions` says when each group applied the command. The client receives the buffered messages
   // from before the command, then the confirmations, then the later messages.
@@ -79,31 +79,31 @@ class Subscriber {
   // The keyspace that the connection's subscriptions belong to.
   [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
   [[nodiscard]] Connection& connection() const { return connection_; }
-  [[nodiscard]] Scope& scope() const { return scope_; }
+  [[nodiscard]] ClientScope& scope() const { return scope_; }
 
  private:
-  struct Buffered {
+  struct BufferedMessage {
     GroupId group;
     Revision revision;
     bool is_changing;  // the pending command adds or removes its topic
     std::string bytes;
   };
-  struct Pending {
-    Ticket ticket = 0;
+  struct PendingSubscribe {
+    ReplyTicket ticket = 0;
     Topics topics = {};
     std::string confirmations = {};
-    std::vector<Buffered> messages = {};
+    std::vector<BufferedMessage> messages = {};
     size_t message_bytes = 0;
     ObjectLifetime lifetime = {};
   };
 
   Connection& connection_;
-  Scope& scope_;
+  ClientScope& scope_;
   State state_ = State::kIdle;
   kv::KeyspaceId keyspace_;
   Topics topics_;
   std::map<Kind, size_t> counts_;
-  std::unique_ptr<Pending> pending_;  // null in kIdle
+  std::unique_ptr<PendingSubscribe> pending_;  // null in kIdle
 };
 
 class Subscribers {
@@ -118,9 +118,9 @@ class Subscribers {
   // subscribe() and unsubscribe() send the reply for `ticket`, possibly after they have returned.
   // REQUIRES: the connection has no other command in flight. For subscribe(), limit_error() must
   // have returned an empty string.
-  void subscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket);
+  void subscribe(Subscriber& subscriber, Kind kind, Arguments names, ReplyTicket ticket);
   // If `names` is empty, ends all of the client's subscriptions of this kind.
-  void unsubscribe(Subscriber& subscriber, Kind kind, Arguments names, Ticket ticket);
+  void unsubscribe(Subscriber& subscriber, Kind kind, Arguments names, ReplyTicket ticket);
   // Ends all subscriptions without a confirmation. Must be called before a connection is destroyed.
   void remove(Subscriber& subscriber);
   // Sends a message to the subscribers on this node only, without involving a group.
@@ -129,7 +129,7 @@ class Subscribers {
   // when the groups have answered or timed out.
   void stop(UniqueFunction<void()> done);
 
-  [[nodiscard]] bool may_subscribe(const Scope& scope, std::string_view topic) const;
+  [[nodiscard]] bool may_subscribe(const ClientScope& scope, std::string_view topic) const;
   // The number of distinct channels or patterns on this node.
   [[nodiscard]] size_t topics(Kind kind) const;
   [[nodiscard]] size_t clients() const { return members_.size(); }
@@ -145,7 +145,7 @@ class Subscribers {
     std::optional<Glob> pattern;
   };
   // The subscribers of one keyspace.
-  struct Audience {
+  struct KeyspaceSubscribers {
     std::map<std::string, Topic, std::less<>> topics;
     // Keeps the groups informed of this node's subscriptions. Null until a client subscribes to a
     // channel that is not local to the node.
@@ -155,12 +155,12 @@ class Subscribers {
   // True if only this node publishes on the topic: Sentinel events and tracking invalidations.
   [[nodiscard]] bool is_local(std::string_view topic) const;
   void change(Subscriber& subscriber, Subscriber::State state, Kind kind, Arguments names,
-              Ticket ticket);
+              ReplyTicket ticket);
   void confirm(Subscriber& subscriber, const Subscriptions::Revisions& revisions);
   void add_to_topic(Subscriber& subscriber, const std::string& topic);
   void remove_from_topic(Subscriber& subscriber, const std::string& topic);
   bool update_count(kv::KeyspaceId keyspace, const std::string& topic, bool is_increase);
-  void deliver(Audience& audience, GroupId group, const kv::Change& message);
+  void deliver(KeyspaceSubscribers& audience, GroupId group, const kv::Change& message);
   void disconnect(Subscriber& subscriber);
   void report_dropped(size_t count, std::string_view why) const;
   void tick();
@@ -170,8 +170,9 @@ class Subscribers {
 
   Backend& backend_;
   Topology& topology_;
-  Feed feed_{backend_, Feed::Content::kMessages};
-  std::map<kv::KeyspaceId, Audience> audiences_;  // only close_audience() removes entries
+  ChangeFeed feed_{backend_, ChangeFeed::FeedContent::kMessages};
+  std::map<kv::KeyspaceId, KeyspaceSubscribers>
+      audiences_;  // only close_audience() removes entries
   Members members_;
   size_t bytes_ = 0;                  // the estimated memory of all subscriptions
   size_t pattern_weight_ = 0;         // the cost of matching a message against all patterns

@@ -13,7 +13,7 @@ using SubscriberState = Subscriber::State;
 class SubscriberTest : public ::testing::Test {
  protected:
   size_t begin(SubscriberState state, std::vector<std::string_view> channels) {
-    const Ticket ticket = client_.connection().begin(nullptr);
+    const ReplyTicket ticket = client_.connection().begin(nullptr);
     return subscriber_.begin(state, redis::Subscription::kChannel, channels, ticket).size();
   }
   bool send(const std::string& channel, uint64_t revision, std::string_view text) {
@@ -30,7 +30,7 @@ class SubscriberTest : public ::testing::Test {
 
   static constexpr GroupId kGroup{1};
 
-  Rig rig_;
+  Harness rig_;
   Client& client_ = rig_.client("a");
   Subscriber subscriber_{client_.connection(), client_.scope()};
 };
@@ -66,7 +66,7 @@ TEST_F(SubscriberTest, buffered_messages_count_as_unread) {
 }
 
 TEST(subscribers, patterns_per_node_are_limited_because_each_message_is_matched_against_all) {
-  Rig rig;
+  Harness rig;
   std::vector<std::string> words = {"PSUBSCRIBE"};
   for (int pattern = 0; pattern <= 10'000; ++pattern) {
     words.push_back("*" + std::to_string(pattern));
@@ -75,7 +75,7 @@ TEST(subscribers, patterns_per_node_are_limited_because_each_message_is_matched_
 }
 
 TEST(subscribers, the_subscriptions_of_one_connection_are_limited) {
-  Rig rig;
+  Harness rig;
   for (int first = 0; first < 65'536; first += 16'384) {
     std::vector<std::string> words = {"SUBSCRIBE"};
     for (int channel = first; channel < first + 16'384; ++channel) {
@@ -90,7 +90,7 @@ TEST(subscribers, the_subscriptions_of_one_connection_are_limited) {
 }
 
 TEST(subscribers, the_feed_yields_after_a_message_that_took_long) {
-  struct SlowListener final : Feed::Listener {
+  struct SlowListener final : ChangeFeed::Listener {
     explicit SlowListener(TestClock& time) : clock(time) {}
     void on_change(GroupId, kv::KeyspaceId, const kv::Change&) override {
       clock.advance(Duration::millis(50));
@@ -100,10 +100,10 @@ TEST(subscribers, the_feed_yields_after_a_message_that_took_long) {
     TestClock& clock;
     int messages = 0;
   };
-  Rig rig;
+  Harness rig;
   rig.ask("SUBSCRIBE x");
   rig.run();
-  Feed feed(rig.context(), Feed::Content::kMessages);
+  ChangeFeed feed(rig.context(), ChangeFeed::FeedContent::kMessages);
   SlowListener listener(rig.clock);
   rig.ask("PUBLISH x 1\r\nPUBLISH x 2\r\nPUBLISH x 3", "b");
   feed.follow(rig.groups.group_of_slot(slot_of("x")), {}, listener);
@@ -114,7 +114,7 @@ TEST(subscribers, the_feed_yields_after_a_message_that_took_long) {
 }
 
 TEST(subscribers, a_stopping_node_disconnects_subscribers_and_removes_their_subscriptions) {
-  Rig rig;
+  Harness rig;
   rig.ask("SUBSCRIBE x");
   rig.run();
   bool has_stopped = false;
@@ -125,7 +125,7 @@ TEST(subscribers, a_stopping_node_disconnects_subscribers_and_removes_their_subs
 }
 
 TEST(subscribers, subscribers_are_disconnected_if_the_node_cannot_renew_their_subscriptions) {
-  Rig rig;
+  Harness rig;
   size_t dropped = 0;
   rig.context().on_subscribers_dropped = [&](size_t count, std::string_view) { dropped += count; };
   rig.ask("SUBSCRIBE x");

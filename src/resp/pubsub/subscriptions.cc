@@ -19,7 +19,7 @@ constexpr Duration kForgetTime = Duration::seconds(1);
 
 }  // namespace
 
-Subscriptions::Subscriptions(Backend& backend, Feed& feed, kv::KeyspaceId keyspace,
+Subscriptions::Subscriptions(Backend& backend, ChangeFeed& feed, kv::KeyspaceId keyspace,
                              uint64_t listener, OnMessage on_message)
     : backend_(backend),
       feed_(feed),
@@ -73,8 +73,9 @@ void Subscriptions::send_batch() {
 
 void Subscriptions::send_to(GroupId group) {
   ASSERT(!batches_.empty() && !batches_.front().commands.empty());
-  const auto on_answer = [this, group](const Result<kv::Ran>& ran, const state::Origin&) {
-    if (row_of(ran.status().code()).retry != Retry::kNo) {
+  const auto on_answer = [this, group](const Result<kv::BatchResult>& ran,
+                                       const state::AnswerOrigin&) {
+    if (row_of(ran.status().code()).retry != RetrySafety::kNo) {
       backend_.timer.start(backend_.clock.now() + kRepeatAfter,
                            lifetime_.guard([this, group] { send_to(group); }));
     } else if (!ran.ok() || ran->replies.find('-') != std::string_view::npos) {
@@ -84,8 +85,9 @@ void Subscriptions::send_to(GroupId group) {
                   [this, group, revision = ran->revision] { on_reached(group, revision); });
     }
   };
-  const kv::Run run = {
-      .kind = kv::Run::Kind::kAtomic, .keyspace = keyspace_, .commands = batches_.front().commands};
+  const kv::RedisBatch run = {.kind = kv::RedisBatch::Kind::kAtomic,
+                              .keyspace = keyspace_,
+                              .commands = batches_.front().commands};
   const state::CommandKey key =
       state::scoped_key({"", "_subscribe", std::to_string(listener_)}, std::to_string(sent_));
   backend_.kv.run(group, run, {.key = key}, lifetime_.guard(on_answer));
@@ -138,7 +140,7 @@ void Subscriptions::renew() {
 
 void Subscriptions::forget(const std::shared_ptr<void>& keep) {
   for (const auto& [group, at] : renewed_) {
-    backend_.kv.send_control(group, kv::Forget{listener_}, {.timeout = kForgetTime},
+    backend_.kv.send_control(group, kv::DropSubscriptions{listener_}, {.timeout = kForgetTime},
                              [keep](const auto&, const auto&) {});
   }
 }

@@ -18,7 +18,7 @@
 
 namespace quorate::resp {
 
-class Subscriptions final : private Feed::Listener {
+class Subscriptions final : private ChangeFeed::Listener {
  public:
   // Maps each Raft group to the revision at which a batch of subscription changes took effect in
   // that group.
@@ -27,7 +27,7 @@ class Subscriptions final : private Feed::Listener {
 
   // `listener` is the id under which the groups store this node's subscriptions. It must be unique
   // in the cluster.
-  Subscriptions(Backend& backend, Feed& feed, kv::KeyspaceId keyspace, uint64_t listener,
+  Subscriptions(Backend& backend, ChangeFeed& feed, kv::KeyspaceId keyspace, uint64_t listener,
                 OnMessage on_message);
   ~Subscriptions() override;
 
@@ -64,7 +64,7 @@ class Subscriptions final : private Feed::Listener {
   void on_reached(GroupId group, Revision revision);
 
   Backend& backend_;
-  Feed& feed_;
+  ChangeFeed& feed_;
   const kv::KeyspaceId keyspace_;
   const uint64_t listener_;
   OnMessage on_message_;

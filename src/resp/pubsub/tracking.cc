@@ -101,7 +101,7 @@ bool Tracker::invalidate_change(const std::string& message, GroupId group,
   return false;
 }
 
-void Tracker::note_write(const Backend::Write& write) {
+void Tracker::note_write(const Backend::WrittenRevisions& write) {
   if (options_.is_noloop) {
     writes_.push_front(write);
     writes_.resize(std::min(writes_.size(), kOwnWritesMax));
@@ -109,7 +109,7 @@ void Tracker::note_write(const Backend::Write& write) {
 }
 
 bool Tracker::has_written(GroupId group, Revision revision) const {
-  return std::ranges::any_of(writes_, [&](const Backend::Write& write) {
+  return std::ranges::any_of(writes_, [&](const Backend::WrittenRevisions& write) {
     return write.group == group && write.first <= revision && revision <= write.last;
   });
 }
@@ -154,7 +154,7 @@ bool Tracker::resume() {
 
 void Tracker::send(Invalidations invalidations, const Subscribers& subscribers, env::Timer& timer) {
   ASSERT(!invalidations.is_all || (invalidations.keys.empty() && invalidations.undecided.empty()));
-  for (Undecided& change : invalidations.undecided) {
+  for (DeferredInvalidation& change : invalidations.undecided) {
     if (!has_written(change.group, change.revision)) {
       invalidations.keys[change.message].insert(std::move(change.key));
     }
@@ -188,18 +188,18 @@ void Tracker::send(Invalidations invalidations, const Subscribers& subscribers, 
 
 // ---- Tracking: clients --------------------------------------------------------------------------
 
-void Tracking::start(Connection& connection, Scope& scope, Tracker::Options options,
-                     Scope::Done done) {
-  struct Join {
+void Tracking::start(Connection& connection, ClientScope& scope, Tracker::Options options,
+                     ClientScope::Done done) {
+  struct FanOut {
     std::shared_ptr<Connection> connection;
     Tracker::Options options;
-    Scope::Done done;
+    ClientScope::Done done;
     size_t groups_left;
     Status status = {};
   };
   const std::vector<GroupId> groups = backend_.kv.groups_of(scope.keyspace(), {});
-  const auto join = std::make_shared<Join>(connection.shared_from_this(), std::move(options),
-                                           std::move(done), groups.size());
+  const auto join = std::make_shared<FanOut>(connection.shared_from_this(), std::move(options),
+                                             std::move(done), groups.size());
   const auto on_group_done = [this, join, &scope] {
     ASSERT(join->groups_left > 0 && starting_ > 0);
     if (--join->groups_left > 0) {
@@ -215,7 +215,7 @@ void Tracking::start(Connection& connection, Scope& scope, Tracker::Options opti
   // Ask each group's leader for its current revision, and follow the changes from there on.
   for (const GroupId group : groups) {
     const auto on_usage = [this, join, on_group_done, group](const Result<kv::Usage>& usage,
-                                                             const state::Origin&) {
+                                                             const state::AnswerOrigin&) {
       if (!usage.ok()) {
         join->status = usage.status();
         return on_group_done();
@@ -230,7 +230,7 @@ void Tracking::start(Connection& connection, Scope& scope, Tracker::Options opti
   }
 }
 
-void Tracking::add(Connection& connection, Scope& scope, Tracker::Options options) {
+void Tracking::add(Connection& connection, ClientScope& scope, Tracker::Options options) {
   if (options.mode == Tracker::Mode::kBroadcast) {
     broadcast_.insert(connection.id());
   }
@@ -290,7 +290,7 @@ void Tracking::before_read(uint64_t connection, uint64_t command, const redis::K
     return;
   }
   ASSERT(!followed_.empty(), "invariant 1: the change feed must run before a key is read");
-  const Scope& scope = tracker->scope();
+  const ClientScope& scope = tracker->scope();
   for (const redis::KeyUse& use : uses) {
     if (scope.keyspace() != tracker->keyspace()) {
       // The client has switched to another keyspace since it turned tracking on. Changes there are
@@ -311,7 +311,7 @@ void Tracking::before_read(uint64_t connection, uint64_t command, const redis::K
   set_keys_max(keys_max_);
 }
 
-void Tracking::note_write(uint64_t connection, const Backend::Write& write) {
+void Tracking::note_write(uint64_t connection, const Backend::WrittenRevisions& write) {
   if (Tracker* const tracker = find(connection)) {
     tracker->note_write(write);
   }

@@ -52,7 +52,7 @@ class Tracker {
     bool is_noloop = false;  // the client's own writes cause no invalidation
   };
 
-  Tracker(Connection& connection, Scope& scope)
+  Tracker(Connection& connection, ClientScope& scope)
       : connection_(connection),
         scope_(scope),
         keyspace_(scope.keyspace()),
@@ -79,7 +79,7 @@ class Tracker {
   // then postponed. Returns true if the invalidation was queued now.
   bool invalidate_change(const std::string& message, GroupId group, const kv::Change& change);
   void invalidate_all();
-  void note_write(const Backend::Write& write);
+  void note_write(const Backend::WrittenRevisions& write);
   // Sends the queued invalidations, except those that must wait for replies in flight (invariant 2
   // above). RESP2 has no push messages, so a RESP2 connection receives invalidations only if it is
   // the REDIRECT target and a Pub/Sub subscriber.
@@ -98,19 +98,19 @@ class Tracker {
   // The keyspace in which tracking was turned on.
   [[nodiscard]] kv::KeyspaceId keyspace() const { return keyspace_; }
   [[nodiscard]] Connection& connection() const { return connection_; }
-  [[nodiscard]] Scope& scope() const { return scope_; }
+  [[nodiscard]] ClientScope& scope() const { return scope_; }
 
  private:
   // A change that arrived while a NOLOOP client had commands in flight. The results of those
   // commands will show whether the client made the change itself, and so needs no invalidation.
-  struct Undecided {
+  struct DeferredInvalidation {
     GroupId group;
     Revision revision;
     std::string message;
     std::string key;
   };
   struct Invalidations {
-    std::vector<Undecided> undecided = {};
+    std::vector<DeferredInvalidation> undecided = {};
     std::map<std::string, std::set<std::string>> keys = {};  // by message
     size_t bytes = 0;
     bool is_all = false;
@@ -122,9 +122,9 @@ class Tracker {
   void send(Invalidations invalidations, const Subscribers& subscribers, env::Timer& timer);
 
   Connection& connection_;
-  Scope& scope_;
+  ClientScope& scope_;
   const kv::KeyspaceId keyspace_;
-  const uint64_t revocations_;  // Scope::revocations() when tracking began
+  const uint64_t revocations_;  // ClientScope::revocations() when tracking began
   Options options_;
   State state_ = State::kIdle;
   bool has_lost_target_ = false;
@@ -133,12 +133,12 @@ class Tracker {
   // The invalidations in waiting_ are held back until all earlier replies have been written. A
   // reply is earlier if its sequence number (ticket) is below waits_until_.
   Invalidations waiting_;
-  Ticket waits_until_ = 0;
-  Invalidations fresh_;                // the invalidations that were queued after those in waiting_
-  std::deque<Backend::Write> writes_;  // with NOLOOP: the client's latest writes
+  ReplyTicket waits_until_ = 0;
+  Invalidations fresh_;  // the invalidations that were queued after those in waiting_
+  std::deque<Backend::WrittenRevisions> writes_;  // with NOLOOP: the client's latest writes
 };
 
-class Tracking final : private Feed::Listener {
+class Tracking final : private ChangeFeed::Listener {
  public:
   struct Stats {
     size_t clients = 0;
@@ -147,12 +147,13 @@ class Tracking final : private Feed::Listener {
     size_t prefixes = 0;
   };
 
-  Tracking(Backend& backend, Feed& feed, const Subscribers& subscribers)
+  Tracking(Backend& backend, ChangeFeed& feed, const Subscribers& subscribers)
       : backend_(backend), feed_(feed), subscribers_(subscribers) {}
 
   // Turns tracking on or replaces its options. This takes effect once this node receives the key
   // changes of all groups of the keyspace, so that none is missed. `connection` must own `scope`.
-  void start(Connection& connection, Scope& scope, Tracker::Options options, Scope::Done done);
+  void start(Connection& connection, ClientScope& scope, Tracker::Options options,
+             ClientScope::Done done);
   // Turns tracking off. Must be called before a connection is destroyed.
   void stop(uint64_t connection);
   // Registers the keys of a read if the connection tracks them. The caller must reserve the slot
@@ -162,7 +163,7 @@ class Tracking final : private Feed::Listener {
   // Sends the invalidations that were held back behind the reply to a command. Call this when that
   // reply has been written, or when the command starts to block, as BLPOP may.
   void resume(uint64_t connection);
-  void note_write(uint64_t connection, const Backend::Write& write);
+  void note_write(uint64_t connection, const Backend::WrittenRevisions& write);
   // Sets the maximum number of tracked keys, and invalidates any keys in excess of it. With 0, the
   // number is unlimited, and only the memory limit applies.
   void set_keys_max(size_t count);
@@ -179,7 +180,7 @@ class Tracking final : private Feed::Listener {
 
   void on_change(GroupId group, kv::KeyspaceId keyspace, const kv::Change& change) override;
   void on_gap(GroupId group) override;
-  void add(Connection& connection, Scope& scope, Tracker::Options options);
+  void add(Connection& connection, ClientScope& scope, Tracker::Options options);
   // Invalidates a tracked key for the clients that have read it. `change` is null if the key has
   // not changed, but is being evicted from the tracking table.
   void invalidate(Readers::iterator entry, GroupId group = {}, const kv::Change* change = nullptr);
@@ -188,7 +189,7 @@ class Tracking final : private Feed::Listener {
   void tick();
 
   Backend& backend_;
-  Feed& feed_;
+  ChangeFeed& feed_;
   const Subscribers& subscribers_;
   std::map<uint64_t, Tracker> trackers_;  // by the id of the connection
   std::set<uint64_t> broadcast_;          // trackers in Mode::kBroadcast

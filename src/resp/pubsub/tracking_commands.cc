@@ -13,7 +13,7 @@ using Mode = Tracker::Mode;
 
 constexpr size_t kPrefixesMax = 1'024;
 
-struct TrackingWords {
+struct TrackingArguments {
   std::optional<int64_t> redirect;
   std::vector<std::string_view> prefixes;
   bool bcast = false;
@@ -35,7 +35,7 @@ struct TrackingWords {
   }
 };
 
-std::string parse_tracking(Arguments arguments, TrackingWords& words) {
+std::string parse_tracking(Arguments arguments, TrackingArguments& words) {
   for (size_t at = 3; at < arguments.size(); ++at) {
     const std::string_view word = arguments[at];
     const bool has_more = at + 1 < arguments.size();
@@ -67,7 +67,7 @@ std::string parse_tracking(Arguments arguments, TrackingWords& words) {
   return kSyntaxError;
 }
 
-std::string check_modes(const TrackingWords& words, const Tracker* before) {
+std::string check_modes(const TrackingArguments& words, const Tracker* before) {
   const std::string until =
       " before disabling tracking for this client, and then re-enabling it with a different mode.";
   const Mode old = before == nullptr ? Mode::kAll : before->options().mode;
@@ -142,7 +142,8 @@ std::string find_target(Client& client, int64_t id, Tracker::Options& options) {
   return "ERR The client ID you want redirect to does not exist";
 }
 
-std::string plan_tracking(Client& client, const TrackingWords& words, Tracker::Options& options) {
+std::string plan_tracking(Client& client, const TrackingArguments& words,
+                          Tracker::Options& options) {
   const Tracker* const before = client.context().tracking.find(client.connection().id());
   options.mode = words.mode();
   options.is_noloop = words.noloop;
@@ -164,10 +165,10 @@ std::string plan_tracking(Client& client, const TrackingWords& words, Tracker::O
 
 }  // namespace
 
-void start_client_tracking(Client& client, Arguments arguments, Ticket ticket) {
+void start_client_tracking(Client& client, Arguments arguments, ReplyTicket ticket) {
   Tracking& tracking = client.context().tracking;
   const bool is_on = is_word(arguments[2], "on");
-  TrackingWords words;
+  TrackingArguments words;
   Tracker::Options options;
   std::string error = parse_tracking(arguments, words);
   if (error.empty() && is_on) {

@@ -20,13 +20,13 @@ class TrackerTest : public ::testing::Test {
     return ">2\r\n$10\r\ninvalidate\r\n" + command_of({key});
   }
 
-  Rig rig_;
+  Harness rig_;
   Connection& connection_ = rig_.client("a").connection();
   Tracker tracker_{connection_, rig_.client("a").scope()};
 };
 
 TEST_F(TrackerTest, an_invalidation_waits_only_for_the_replies_that_were_in_flight) {
-  const Ticket earlier = connection_.begin(nullptr);
+  const ReplyTicket earlier = connection_.begin(nullptr);
   tracker_.invalidate("k", "k");
   EXPECT_EQ(tracker_.state(), Tracker::State::kPending);
   EXPECT_EQ(flush(), "");

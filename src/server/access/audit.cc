@@ -46,12 +46,12 @@ std::string shown(std::string_view text) {
 }
 
 // A line of the audit log, split into its body and its hash in the hash chain.
-struct Line {
+struct AuditLine {
   std::string_view body;
   std::string_view chain;
 };
 
-bool take_apart(std::string_view line, Line& parts) {
+bool take_apart(std::string_view line, AuditLine& parts) {
   const size_t at = line.rfind(kChainField);
   if (at == std::string_view::npos || !line.ends_with("\"}")) {
     return false;
@@ -80,13 +80,13 @@ uint64_t number_of(std::string_view body) {
 }
 
 // Describes the last complete line of an audit file. New lines are appended after that line.
-struct End {
+struct AuditTail {
   uint64_t bytes = 0;   // excluding a partial line left by a power cut
   uint64_t number = 0;  // the last line's number; 0 if there is none
   std::string chain{kAuditStart};
 };
 
-Result<End> read_end(int file, const std::string& path) {
+Result<AuditTail> read_end(int file, const std::string& path) {
   struct stat about {};
   if (file < 0 || ::fstat(file, &about) != 0) {
     return file_error(path);
@@ -100,11 +100,11 @@ Result<End> read_end(int file, const std::string& path) {
   }
   const size_t last = tail.rfind('\n');
   if (last == std::string::npos && begin == 0) {
-    return End();
+    return AuditTail();
   }
   tail.resize(last == std::string::npos ? 0 : last);
   const size_t before = tail.rfind('\n');
-  Line line;
+  AuditLine line;
   const bool read =
       take_apart(std::string_view(tail).substr(before == std::string::npos ? 0 : before + 1), line);
   const uint64_t number = read ? number_of(line.body) : 0;
@@ -112,7 +112,7 @@ Result<End> read_end(int file, const std::string& path) {
     return Status(Code::kCorrupted,
                   path + ": its last line is not an audit record; move the file away");
   }
-  return End{begin + last + 1, number, std::string(line.chain)};
+  return AuditTail{begin + last + 1, number, std::string(line.chain)};
 }
 
 uint64_t number_in(std::string_view name) {
@@ -132,55 +132,55 @@ uint64_t number_in(std::string_view name) {
 
 // Reads the last line of the newest rotated file. The hash chain continues from that line if
 // audit.log is empty, as after a crash right after a rotation.
-Result<End> read_newest_kept(const std::string& directory) {
+Result<AuditTail> read_newest_kept(const std::string& directory) {
   const std::vector<std::string> files = audit_files(directory);
   for (auto path = files.rbegin(); path != files.rend(); ++path) {
     if (!path->ends_with("/audit.log")) {
       const int file = ::open(path->c_str(), O_RDONLY | O_CLOEXEC);
-      Result<End> end = read_end(file, *path);
+      Result<AuditTail> end = read_end(file, *path);
       ::close(file);
       return end;
     }
   }
-  return End();
+  return AuditTail();
 }
 
 }  // namespace
 
-Audit::Audit(const env::Clock& clock, std::string directory, uint32_t node)
+AuditLog::AuditLog(const env::Clock& clock, std::string directory, uint32_t node)
     : clock_(clock), directory_(std::move(directory)), node_(node) {}
 
-Audit::~Audit() {
+AuditLog::~AuditLog() {
   if (file_ >= 0) {
     sync();
     ::close(file_);
   }
 }
 
-Result<std::unique_ptr<Audit>> Audit::open(const env::Clock& clock, const std::string& directory,
-                                           uint32_t node) {
-  std::unique_ptr<Audit> audit(new Audit(clock, directory, node));
+Result<std::unique_ptr<AuditLog>> AuditLog::open(const env::Clock& clock,
+                                                 const std::string& directory, uint32_t node) {
+  std::unique_ptr<AuditLog> audit(new AuditLog(clock, directory, node));
   RETURN_IF_ERROR(audit->open_file());
   return audit;
 }
 
-Status Audit::open_file() {
+Status AuditLog::open_file() {
   const std::string path = directory_ + "/audit.log";
   file_ = ::open(path.c_str(), O_RDWR | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
-  const Result<End> end = read_end(file_, path);
+  const Result<AuditTail> end = read_end(file_, path);
   RETURN_IF_ERROR(end);
   if (::ftruncate(file_, static_cast<off_t>(end->bytes)) != 0) {
     return file_error(path);
   }
   file_bytes_ = end->bytes;
-  const Result<End> before = end->number == 0 ? read_newest_kept(directory_) : end;
+  const Result<AuditTail> before = end->number == 0 ? read_newest_kept(directory_) : end;
   RETURN_IF_ERROR(before);
   next_ = before->number + 1;
   chain_ = before->chain;
   return Status::success();
 }
 
-void Audit::note(const AuditEvent& event) {
+void AuditLog::note(const AuditEvent& event) {
   const int64_t second = clock_.wall().millis() / 1000;
   const int64_t passed = std::max<int64_t>(second - std::exchange(second_, second), 0);
   refusals_ = std::min(refusals_ + std::min(passed, kRefusalsAtOnce), kRefusalsAtOnce);
@@ -217,7 +217,7 @@ void Audit::note(const AuditEvent& event) {
 
 // Rate-limits logging with a token bucket per caller. Returns false if no token is left. Requests
 // are logged before they are authorized, so without this limit any user could fill the disk.
-bool Audit::take_request_token(std::string_view caller, int64_t second) {
+bool AuditLog::take_request_token(std::string_view caller, int64_t second) {
   int64_t& full_at = requests_full_at_[std::string(caller)];
   full_at = std::clamp(full_at, second, second + kRequestsAtOnce);
   if (full_at == second + kRequestsAtOnce) {
@@ -227,7 +227,7 @@ bool Audit::take_request_token(std::string_view caller, int64_t second) {
   return true;
 }
 
-void Audit::append(const AuditEvent& event) {
+void AuditLog::append(const AuditEvent& event) {
   if (file_bytes_ + kLineBytesMax > kFileBytesMax) {
     begin_new_file();
   }
@@ -257,7 +257,7 @@ void Audit::append(const AuditEvent& event) {
   unsynced_ = true;
 }
 
-void Audit::begin_new_file() {
+void AuditLog::begin_new_file() {
   make_durable();
   const std::string path = directory_ + "/audit.log";
   const std::string kept =
@@ -279,7 +279,7 @@ void Audit::begin_new_file() {
   ::close(directory);
 }
 
-void Audit::sync() {
+void AuditLog::sync() {
   for (const auto& [fields, count] : std::exchange(repeats_, {})) {
     if (count > 0) {
       append({fields[0], fields[1], fields[2], fields[3] + ", " + std::to_string(count) + " more"});
@@ -294,7 +294,7 @@ void Audit::sync() {
   make_durable();
 }
 
-void Audit::make_durable() {
+void AuditLog::make_durable() {
   if (unsynced_) {
     failed_ = ::fdatasync(file_) != 0 || failed_;
     unsynced_ = false;
@@ -320,7 +320,7 @@ std::vector<std::string> audit_files(const std::string& directory) {
   return files;
 }
 
-AuditCheck::AuditCheck(Known known)
+AuditCheck::AuditCheck(KnownHashes known)
     : known_(std::move(known)), chain_(known_.before.empty() ? kAuditStart : known_.before) {}
 
 Status AuditCheck::add(std::string_view text) {
@@ -341,7 +341,7 @@ Status AuditCheck::add_line(std::string_view whole) {
     return Status(Code::kCorrupted,
                   "line " + std::to_string(number) + " " + how + ": the log was tampered with");
   };
-  Line line;
+  AuditLine line;
   const uint64_t number = take_apart(whole, line) ? number_of(line.body) : 0;
   if (number == 0) {
     return broken(last_ + 1, "cannot be read");

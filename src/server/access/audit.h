@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
-// Audit: a file that records who changed the cluster and who was denied access, as one JSON object
-// per line. The lines form a hash chain: each line's "chain" is the SHA-256 of the previous chain
-// value and the line itself. So `quorate audit verify` detects a line that was changed, removed or
-// inserted. The chain begins at line 1, so a missing beginning is detected too. The log alone
-// cannot show that its newest lines were cut off: store the last chain value elsewhere (GET
+// AuditLog: a file that records who changed the cluster and who was denied access, as one JSON
+// object per line. The lines form a hash chain: each line's "chain" is the SHA-256 of the previous
+// chain value and the line itself. So `quorate audit verify` detects a line that was changed,
+// removed or inserted. The chain begins at line 1, so a missing beginning is detected too. The log
+// alone cannot show that its newest lines were cut off: store the last chain value elsewhere (GET
 // /access/audit).
 //
 // A line is in the file when note() returns, and durable after the next sync(), at most a second
@@ -37,7 +37,7 @@ struct AuditEvent {
   bool turned_away = false;
 };
 
-class Audit {
+class AuditLog {
  public:
   static constexpr uint64_t kFileBytesMax = 64 * 1024 * 1024;
   // The logging of denied requests is rate-limited to one per second, with this burst size.
@@ -48,12 +48,12 @@ class Audit {
 
   // Opens `directory`/audit.log for appending. Returns kCorrupted if the last line is invalid, so
   // that an operator can inspect the file before anything is appended.
-  [[nodiscard]] static Result<std::unique_ptr<Audit>> open(const env::Clock& clock,
-                                                           const std::string& directory,
-                                                           uint32_t node);
-  ~Audit();
-  Audit(const Audit&) = delete;
-  Audit& operator=(const Audit&) = delete;
+  [[nodiscard]] static Result<std::unique_ptr<AuditLog>> open(const env::Clock& clock,
+                                                              const std::string& directory,
+                                                              uint32_t node);
+  ~AuditLog();
+  AuditLog(const AuditLog&) = delete;
+  AuditLog& operator=(const AuditLog&) = delete;
 
   void note(const AuditEvent& event);
   // Syncs all lines to the disk. Must be called regularly. It first adds lines that say how many
@@ -65,7 +65,7 @@ class Audit {
   [[nodiscard]] bool failed() const { return failed_; }
 
  private:
-  Audit(const env::Clock& clock, std::string directory, uint32_t node);
+  AuditLog(const env::Clock& clock, std::string directory, uint32_t node);
 
   [[nodiscard]] Status open_file();
   [[nodiscard]] bool take_request_token(std::string_view caller, int64_t second);
@@ -101,11 +101,11 @@ class Audit {
 // (including line 1).
 class AuditCheck {
  public:
-  struct Known {
+  struct KnownHashes {
     std::string before;  // chain value before the first line; empty for line 1
     std::string within;  // chain value that some line must have; may be empty
   };
-  explicit AuditCheck(Known known);
+  explicit AuditCheck(KnownHashes known);
 
   [[nodiscard]] Status add(std::string_view text);
   // Call this after all files were added.
@@ -118,7 +118,7 @@ class AuditCheck {
  private:
   [[nodiscard]] Status add_line(std::string_view line);
 
-  const Known known_;
+  const KnownHashes known_;
   uint64_t first_ = 0;
   uint64_t last_ = 0;
   std::string chain_;  // after the last line

@@ -13,7 +13,7 @@
 namespace quorate::server {
 namespace {
 
-Result<AuditCheck> verify_audit(const std::string& text, AuditCheck::Known known = {}) {
+Result<AuditCheck> verify_audit(const std::string& text, AuditCheck::KnownHashes known = {}) {
   AuditCheck check(std::move(known));
   RETURN_IF_ERROR(check.add(text));
   RETURN_IF_ERROR(check.finish());
@@ -28,8 +28,8 @@ class AuditTest : public ::testing::Test {
   }
   ~AuditTest() override { std::filesystem::remove_all(directory_); }
 
-  std::unique_ptr<Audit> open() {
-    auto audit = Audit::open(clock_, directory_, 7);
+  std::unique_ptr<AuditLog> open() {
+    auto audit = AuditLog::open(clock_, directory_, 7);
     EXPECT_TRUE(audit.ok());
     return audit.ok() ? std::move(*audit) : nullptr;
   }
@@ -144,12 +144,12 @@ TEST_F(AuditTest, a_full_file_is_rotated_during_a_flood_of_events) {
   FastClock clock;
   const std::string rude(1'000, '\x01');  // six times as long in JSON
   {
-    const std::unique_ptr<Audit> audit = Audit::open(clock, directory_, 7).value();
+    const std::unique_ptr<AuditLog> audit = AuditLog::open(clock, directory_, 7).value();
     while (audit_files(directory_).size() == 1) {
-      for (int64_t i = 0; i < Audit::kRefusalsAtOnce + 1; ++i) {
+      for (int64_t i = 0; i < AuditLog::kRefusalsAtOnce + 1; ++i) {
         audit->note({rude, rude, rude, "401", true});  // the last is counted, not written
       }
-      clock.seconds += Audit::kRefusalsAtOnce;
+      clock.seconds += AuditLog::kRefusalsAtOnce;
     }
   }
   AuditCheck check({});
@@ -157,25 +157,26 @@ TEST_F(AuditTest, a_full_file_is_rotated_during_a_flood_of_events) {
     const Status status = check.add(text_of(path));
     ASSERT_TRUE(status.ok()) << path << ": " << status.message();
   }
-  EXPECT_EQ(Audit::open(clock, directory_, 7).status(), Status::success()) << "after a long line";
+  EXPECT_EQ(AuditLog::open(clock, directory_, 7).status(), Status::success())
+      << "after a long line";
 }
 
 TEST_F(AuditTest, a_flood_of_refused_requests_does_not_keep_an_action_out_of_the_log) {
   FastClock clock;
-  const std::unique_ptr<Audit> audit = Audit::open(clock, directory_, 7).value();
+  const std::unique_ptr<AuditLog> audit = AuditLog::open(clock, directory_, 7).value();
   for (int i = 0; i < 1'000; ++i) {
     audit->note({"", "", "GET /v1/kv/x", "401", true});
   }
   audit->note({"ada", "", "POST /access/tokens", "200"});
   audit->sync();
-  EXPECT_EQ(audit->lines(), uint64_t{Audit::kRefusalsAtOnce} + 2);
+  EXPECT_EQ(audit->lines(), uint64_t{AuditLog::kRefusalsAtOnce} + 2);
   EXPECT_NE(text().find("POST /access/tokens"), std::string::npos);
   EXPECT_NE(text().find("900 more events were not logged"), std::string::npos);
   clock.seconds += 3;
   for (int i = 0; i < 10; ++i) {
     audit->note({"", "", "GET /v1/kv/x", "401", true});
   }
-  EXPECT_EQ(audit->lines(), uint64_t{Audit::kRefusalsAtOnce} + 5);
+  EXPECT_EQ(audit->lines(), uint64_t{AuditLog::kRefusalsAtOnce} + 5);
 }
 
 TEST_F(AuditTest, an_action_that_repeats_is_counted_under_its_user) {
@@ -201,7 +202,7 @@ TEST_F(AuditTest, a_half_written_line_is_dropped_at_open) {
 
 TEST_F(AuditTest, a_file_that_is_not_an_audit_log_is_not_appended_to) {
   store("what is this\n");
-  EXPECT_EQ(Audit::open(clock_, directory_, 7).status().code(), Code::kCorrupted);
+  EXPECT_EQ(AuditLog::open(clock_, directory_, 7).status().code(), Code::kCorrupted);
   EXPECT_EQ(text(), "what is this\n");
 }
 

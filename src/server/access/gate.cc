@@ -99,21 +99,21 @@ CallerRef caller_of(const meta::Principal& principal, const meta::State& state) 
   return std::make_shared<const Caller>(principal.name, std::move(grants));
 }
 
-NodeGate::NodeGate(const Parts& parts, std::string_view root_token)
+NodeAuthenticator::NodeAuthenticator(const Dependencies& parts, std::string_view root_token)
     : parts_(parts),
       root_hash_(root_token.empty() ? "" : hash_token(root_token)),
       root_(std::make_shared<const Caller>(
           "root", std::vector<Caller::Grant>{{Caller::kEveryService, true, 0, "", rights::kAll}})),
       salt_(random_bytes(32)) {}
 
-void NodeGate::note(std::string_view caller, std::string_view peer, std::string_view action,
-                    std::string_view outcome) {
+void NodeAuthenticator::note(std::string_view caller, std::string_view peer,
+                             std::string_view action, std::string_view outcome) {
   const bool turned_away = outcome == "401" || outcome == "403" || outcome == "refused";
   parts_.audit.note({caller, peer, action, outcome, turned_away});
 }
 
 // The root token cannot be revoked, so it can save the data even if the meta group is lost.
-Status NodeGate::may_trust(const Caller& caller) const {
+Status NodeAuthenticator::may_trust(const Caller& caller) const {
   if (&caller != root_.get() && parts_.node.requests().refuses_clients()) {
     return Status(Code::kUnavailable,
                   node::Requests::kRightsUnconfirmed + std::string(", or use the root token"));
@@ -121,7 +121,7 @@ Status NodeGate::may_trust(const Caller& caller) const {
   return Status::success();
 }
 
-Status NodeGate::may_change() const {
+Status NodeAuthenticator::may_change() const {
   if (parts_.audit.failed()) {
     return Status(Code::kUnavailable,
                   "this node cannot write its audit log, so it rejects all changes");
@@ -129,10 +129,10 @@ Status NodeGate::may_change() const {
   return Status::success();
 }
 
-void NodeGate::poll(Instant now) {
+void NodeAuthenticator::poll(Instant now) {
   const node::Group* const replica = parts_.node.group(meta::kMetaGroup);
   if (confirmation_ != nullptr && confirmation_->is_answered) {
-    const Confirmation last = *confirmation_;
+    const MetaIndexRequest last = *confirmation_;
     const bool is_applied = last.index.has_value() && replica != nullptr &&
                             replica->applied() >= *last.index &&
                             parts_.placement.state() != nullptr;
@@ -145,19 +145,19 @@ void NodeGate::poll(Instant now) {
   }
   node::Requests& requests = parts_.node.requests();
   if (confirmation_ == nullptr && now >= confirmed_at_ + kConfirmInterval) {
-    confirmation_ = std::make_shared<Confirmation>(Confirmation{now});
+    confirmation_ = std::make_shared<MetaIndexRequest>(MetaIndexRequest{now});
     const std::string nothing = state::encode_ready_query({});
-    requests.query(
-        {.group = meta::kMetaGroup,
-         .service = state::ServiceId::kMeta,
-         .mode = {},
-         .body = nothing,
-         .timeout = kConfirmationLasts / 2,
-         .is_internal = true},
-        [own = confirmation_](const Status& status, std::string_view, const state::Origin& origin) {
-          own->is_answered = true;
-          own->index = status.ok() ? std::optional(origin.index) : std::nullopt;
-        });
+    requests.query({.group = meta::kMetaGroup,
+                    .service = state::ServiceId::kMeta,
+                    .mode = {},
+                    .body = nothing,
+                    .timeout = kConfirmationLasts / 2,
+                    .is_internal = true},
+                   [own = confirmation_](const Status& status, std::string_view,
+                                         const state::AnswerOrigin& origin) {
+                     own->is_answered = true;
+                     own->index = status.ok() ? std::optional(origin.index) : std::nullopt;
+                   });
   }
   if (parts_.placement.state() != nullptr) {  // until then, the node must be able to join
     requests.serve_clients_until(serves_until_);
@@ -166,10 +166,10 @@ void NodeGate::poll(Instant now) {
 
 // If a revoked client was admitted meanwhile, the node waits until the connections have noticed
 // that. Otherwise the client's retries, waits and watches would now succeed.
-void NodeGate::on_confirmed(Instant as_of, Instant now) {
+void NodeAuthenticator::on_confirmed(Instant as_of, Instant now) {
   confirmed_at_ = as_of;
   for (const auto& [principal, earlier] : std::exchange(unconfirmed_, {})) {
-    const Known* const known = load(principal.first, principal.second);
+    const CachedLogin* const known = load(principal.first, principal.second);
     if (known == nullptr || known->hash != earlier.hash ||
         !known->caller->keeps_grants_of(*earlier.caller)) {
       resumes_at_ = now + kRecheckInterval * 2 + kRecheckTimeout;
@@ -180,8 +180,8 @@ void NodeGate::on_confirmed(Instant as_of, Instant now) {
   }
 }
 
-const NodeGate::Known* NodeGate::find(Kind kind, const std::string& name) {
-  const Known* const known = load(kind, name);
+const NodeAuthenticator::CachedLogin* NodeAuthenticator::find(Kind kind, const std::string& name) {
+  const CachedLogin* const known = load(kind, name);
   if (known != nullptr && parts_.clock.now() >= serves_until_) {
     parts_.node.requests().serve_clients_until(serves_until_);  // the first poll may be yet to come
     unconfirmed_.try_emplace({kind, name}, *known);
@@ -189,7 +189,7 @@ const NodeGate::Known* NodeGate::find(Kind kind, const std::string& name) {
   return known;
 }
 
-const NodeGate::Known* NodeGate::load(Kind kind, const std::string& name) {
+const NodeAuthenticator::CachedLogin* NodeAuthenticator::load(Kind kind, const std::string& name) {
   const meta::State* const state = parts_.placement.state();
   if (state == nullptr) {
     return nullptr;
@@ -207,7 +207,7 @@ const NodeGate::Known* NodeGate::load(Kind kind, const std::string& name) {
   if (known_.size() >= kRememberedMax) {
     known_.clear();
   }
-  Known& fresh = known_[key];
+  CachedLogin& fresh = known_[key];
   fresh = {state->map().generation, caller_of(*principal, *state), principal->hash,
            principal->expires_at, home_keyspace(*principal)};
   return &fresh;
@@ -217,7 +217,7 @@ const NodeGate::Known* NodeGate::load(Kind kind, const std::string& name) {
 // implies the user "default", and its secret may be a token or a password. If that user does not
 // exist, the secret is always treated as a token, so that a wrong secret costs no slow password
 // check.
-bool NodeGate::is_token(const listener::Credentials& credentials) {
+bool NodeAuthenticator::is_token(const listener::Credentials& credentials) {
   if (credentials.user != listener::Credentials::kDefaultUser) {
     return credentials.user.empty();
   }
@@ -225,8 +225,9 @@ bool NodeGate::is_token(const listener::Credentials& credentials) {
          admit_token(credentials.secret).ok();
 }
 
-std::string NodeGate::home_of(const listener::Credentials& credentials, const Caller& caller) {
-  const Known* const known =
+std::string NodeAuthenticator::home_of(const listener::Credentials& credentials,
+                                       const Caller& caller) {
+  const CachedLogin* const known =
       find(is_token(credentials) ? Kind::kToken : Kind::kUser, caller.name());
   if (known == nullptr) {
     return "";
@@ -234,8 +235,8 @@ std::string NodeGate::home_of(const listener::Credentials& credentials, const Ca
   return known->home;
 }
 
-void NodeGate::admit(const listener::Credentials& credentials, std::string_view peer,
-                     Admitted done) {
+void NodeAuthenticator::admit(const listener::Credentials& credentials, std::string_view peer,
+                              Admitted done) {
   // A stale replica may lack a new user or token, so the client must try another node. A recheck,
   // which has no peer, still fails for good: this replica has known the user before.
   if (!peer.empty() && parts_.placement.state() != nullptr &&
@@ -263,7 +264,7 @@ void NodeGate::admit(const listener::Credentials& credentials, std::string_view 
   }
 }
 
-Result<CallerRef> NodeGate::admit_token(std::string_view token) {
+Result<CallerRef> NodeAuthenticator::admit_token(std::string_view token) {
   const std::string whole = hash_token(token);
   if (!root_hash_.empty() && equal_in_constant_time(whole, root_hash_)) {
     return root_;
@@ -275,7 +276,7 @@ Result<CallerRef> NodeGate::admit_token(std::string_view token) {
   if (parts_.placement.state() == nullptr) {
     return Status(Code::kUnavailable, "this node does not know the cluster's tokens yet");
   }
-  const Known* const known = find(Kind::kToken, std::string(parts->name));
+  const CachedLogin* const known = find(Kind::kToken, std::string(parts->name));
   if (known == nullptr || !equal_in_constant_time(hash_token(parts->secret), known->hash)) {
     return wrong_credentials();
   }
@@ -285,9 +286,9 @@ Result<CallerRef> NodeGate::admit_token(std::string_view token) {
   return known->caller;
 }
 
-void NodeGate::admit_user(const listener::Credentials& credentials, std::string_view peer,
-                          Admitted done) {
-  const Known* const known = find(Kind::kUser, credentials.user);
+void NodeAuthenticator::admit_user(const listener::Credentials& credentials, std::string_view peer,
+                                   Admitted done) {
+  const CachedLogin* const known = find(Kind::kUser, credentials.user);
   const std::string hash = known == nullptr ? std::string(kNobodysHash) : known->hash;
   const std::string fingerprint = fingerprint_of(credentials);
   const std::string address(peer.substr(0, peer.rfind(':')));
@@ -301,7 +302,7 @@ void NodeGate::admit_user(const listener::Credentials& credentials, std::string_
   }
   size_t of_address = 0;
   size_t of_user = 0;
-  for (Check& check : checks_) {
+  for (PasswordCheck& check : checks_) {
     if (check.fingerprint == fingerprint && check.hash == hash) {
       return check.waiting.push_back(std::move(done));
     }
@@ -329,12 +330,12 @@ void NodeGate::admit_user(const listener::Credentials& credentials, std::string_
   }
 }
 
-void NodeGate::start_check() {
+void NodeAuthenticator::start_check() {
   const auto on_checked = [this](bool matches) {
     // The user may have been created or changed through another node during the check. If the
     // stored hash is different now, check the password again.
-    Check& check = checks_.front();
-    const Known* const known = find(Kind::kUser, check.credentials.user);
+    PasswordCheck& check = checks_.front();
+    const CachedLogin* const known = find(Kind::kUser, check.credentials.user);
     if (!matches && known != nullptr && known->hash != check.hash) {
       check.hash = known->hash;
       return start_check();
@@ -347,17 +348,17 @@ void NodeGate::start_check() {
   }
   // The PasswordWorker has refused the job, because its queue is full of new passwords to hash.
   // Fail all waiting logins.
-  for (Check& check : std::exchange(checks_, {})) {
+  for (PasswordCheck& check : std::exchange(checks_, {})) {
     for (Admitted& done : check.waiting) {
       done(too_many_checks());
     }
   }
 }
 
-Result<CallerRef> NodeGate::result_of_check(bool matches) {
-  const Check& check = checks_.front();
+Result<CallerRef> NodeAuthenticator::result_of_check(bool matches) {
+  const PasswordCheck& check = checks_.front();
   // Look the user up again: it may have been deleted, or got a new password, during the check.
-  const Known* const known = find(Kind::kUser, check.credentials.user);
+  const CachedLogin* const known = find(Kind::kUser, check.credentials.user);
   if (!matches || known == nullptr || known->hash != check.hash) {
     return wrong_credentials();
   }
@@ -368,12 +369,12 @@ Result<CallerRef> NodeGate::result_of_check(bool matches) {
   return known->caller;
 }
 
-void NodeGate::end_check(const Result<CallerRef>& result) {
-  Check ended = std::move(checks_.front());
+void NodeAuthenticator::end_check(const Result<CallerRef>& result) {
+  PasswordCheck ended = std::move(checks_.front());
   checks_.pop_front();
   // Serve addresses round-robin, and likewise the users of one address. The new order is: checks
   // from other addresses, then other users at this address, then the user who was just served.
-  const auto rank = [&ended](const Check& check) -> int {
+  const auto rank = [&ended](const PasswordCheck& check) -> int {
     if (check.address != ended.address) {
       return 0;
     }
@@ -382,7 +383,8 @@ void NodeGate::end_check(const Result<CallerRef>& result) {
     }
     return 2;
   };
-  checks_.sort([&rank](const Check& a, const Check& b) { return rank(a) < rank(b); });
+  checks_.sort(
+      [&rank](const PasswordCheck& a, const PasswordCheck& b) { return rank(a) < rank(b); });
   if (!checks_.empty()) {
     start_check();
   }
@@ -391,7 +393,7 @@ void NodeGate::end_check(const Result<CallerRef>& result) {
   }
 }
 
-std::string NodeGate::fingerprint_of(const listener::Credentials& credentials) const {
+std::string NodeAuthenticator::fingerprint_of(const listener::Credentials& credentials) const {
   return sha256(salt_ + std::to_string(credentials.user.size()) + ":" + credentials.user +
                 credentials.secret);
 }

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// NodeGate: authenticates the clients of a node's listeners. It reads users and tokens from the
-// local replica of the meta group, so a check needs no other node.
-// A change takes effect as soon as that replica has applied it.
+// NodeAuthenticator: authenticates the clients of a node's listeners. It reads users and tokens
+// from the local replica of the meta group, so a check needs no other node. A change takes effect
+// as soon as that replica has applied it.
 //
 // That replica is stale on a node that is cut off, so a revoked client can still log in there. It
 // may then see the node's diagnostics and old data, but its other requests must fail, even if they
@@ -45,18 +45,18 @@ struct TokenParts {
 [[nodiscard]] std::optional<TokenParts> parse_token(std::string_view token);
 [[nodiscard]] std::string make_token(std::string_view name, std::string_view secret);
 
-class NodeGate final : public listener::Gate {
+class NodeAuthenticator final : public listener::Authenticator {
  public:
-  // The objects in Parts must outlive the gate.
-  struct Parts {
+  // The objects in Dependencies must outlive the gate.
+  struct Dependencies {
     const env::Clock& clock;
     node::Node& node;
     node::Placement& placement;
     PasswordWorker& passwords;
-    Audit& audit;
+    AuditLog& audit;
   };
   // `root_token` is empty if the node has no root token.
-  NodeGate(const Parts& parts, std::string_view root_token);
+  NodeAuthenticator(const Dependencies& parts, std::string_view root_token);
 
   void admit(const listener::Credentials& credentials, std::string_view peer,
              Admitted done) override;
@@ -73,7 +73,7 @@ class NodeGate final : public listener::Gate {
 
  private:
   using Kind = meta::PrincipalKind;
-  struct Known {
+  struct CachedLogin {
     uint64_t generation = 0;  // the cluster map's generation when this entry was cached
     CallerRef caller;
     std::string hash;
@@ -83,8 +83,8 @@ class NodeGate final : public listener::Gate {
 
   // Looks up a user or token in the local replica of the meta group. The result is cached until the
   // cluster map changes. Returns null if there is no such user or token.
-  [[nodiscard]] const Known* find(Kind kind, const std::string& name);
-  [[nodiscard]] const Known* load(Kind kind, const std::string& name);
+  [[nodiscard]] const CachedLogin* find(Kind kind, const std::string& name);
+  [[nodiscard]] const CachedLogin* load(Kind kind, const std::string& name);
   void on_confirmed(Instant as_of, Instant now);
   [[nodiscard]] Result<CallerRef> admit_token(std::string_view token);
   [[nodiscard]] bool is_token(const listener::Credentials& credentials);
@@ -94,11 +94,11 @@ class NodeGate final : public listener::Gate {
   void end_check(const Result<CallerRef>& result);
   [[nodiscard]] std::string fingerprint_of(const listener::Credentials& credentials) const;
 
-  Parts parts_;
+  Dependencies parts_;
   std::string root_hash_;
   CallerRef root_;
-  const std::string salt_;                        // for fingerprints; new in each process
-  std::unordered_map<std::string, Known> known_;  // by kind and name
+  const std::string salt_;                              // for fingerprints; new in each process
+  std::unordered_map<std::string, CachedLogin> known_;  // by kind and name
   // Caches successful password checks: maps the fingerprint (a salted hash of user and password) to
   // the stored hash that the password matched.
   std::unordered_map<std::string, std::string> verified_;
@@ -107,27 +107,27 @@ class NodeGate final : public listener::Gate {
   // queue, and then test guesses against the cache at full speed.
   std::map<std::pair<std::string, std::string>, Instant> uncached_until_;
   // A queued password check. Concurrent logins with the same credentials share one check.
-  struct Check {
+  struct PasswordCheck {
     std::string fingerprint;
     std::string address;
     listener::Credentials credentials;
     std::string hash;
     std::vector<Admitted> waiting = {};
   };
-  std::list<Check> checks_;  // a queue; the PasswordWorker runs only the first check
+  std::list<PasswordCheck> checks_;  // a queue; the PasswordWorker runs only the first check
 
   // The request for the meta group's log index. It is shared with the request's callback.
-  struct Confirmation {
+  struct MetaIndexRequest {
     Instant asked;
     bool is_answered = false;
     std::optional<Index> index = {};
   };
-  std::shared_ptr<Confirmation> confirmation_;
+  std::shared_ptr<MetaIndexRequest> confirmation_;
   Instant confirmed_at_;  // the replica has all changes from before this time
   Instant serves_until_;  // see node::Requests::serve_clients_until()
   Instant resumes_at_;    // serves_until_ is not extended before this time
   // The users and tokens that were looked up while the node refused clients, as first found.
-  std::map<std::pair<Kind, std::string>, Known> unconfirmed_;
+  std::map<std::pair<Kind, std::string>, CachedLogin> unconfirmed_;
 };
 
 // Converts a stored user or token to a Caller. Names in the grants, such as keyspace names, are

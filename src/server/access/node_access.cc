@@ -65,19 +65,20 @@ void NodeAccess::list(Kind kind, const std::string& after, state::ReadMode mode,
   query.kind = kind;
   query.after = after;
   query.limit = kPageMax;
-  meta_.query(
-      query, mode, [done = std::move(done)](meta::Answer answer, const state::Origin&) mutable {
-        const auto* found = answer.ok() ? std::get_if<meta::PrincipalList>(&*answer) : nullptr;
-        if (found == nullptr) {
-          if (answer.ok()) {
-            done(Status(Code::kInternal, "unexpected type of response"));
-          } else {
-            done(answer.status());
-          }
-          return;
-        }
-        done(AccessPage{found->principals, found->more});
-      });
+  meta_.query(query, mode,
+              [done = std::move(done)](meta::Answer answer, const state::AnswerOrigin&) mutable {
+                const auto* found =
+                    answer.ok() ? std::get_if<meta::PrincipalList>(&*answer) : nullptr;
+                if (found == nullptr) {
+                  if (answer.ok()) {
+                    done(Status(Code::kInternal, "unexpected type of response"));
+                  } else {
+                    done(answer.status());
+                  }
+                  return;
+                }
+                done(AccessPage{found->principals, found->more});
+              });
 }
 
 void NodeAccess::put_user(const std::string& name, const std::string& password,

@@ -21,14 +21,14 @@ class NodeAccess final : public http::AccessAdmin {
   static constexpr size_t kPasswordBytesMax = 1024;
 
   // All parts must outlive this object. `audit` is null without access control.
-  struct Parts {
+  struct Dependencies {
     const env::Clock& clock;
     node::Placement& placement;
     state::Proposer& proposer;
     PasswordWorker& passwords;
-    const Audit* audit = nullptr;
+    const AuditLog* audit = nullptr;
   };
-  explicit NodeAccess(const Parts& parts) : parts_(parts), meta_(parts.proposer) {}
+  explicit NodeAccess(const Dependencies& parts) : parts_(parts), meta_(parts.proposer) {}
 
   // Validates the syntax of a user name and the length of a password. An empty password passes,
   // because it means "keep the existing password".
@@ -46,7 +46,7 @@ class NodeAccess final : public http::AccessAdmin {
  private:
   void propose(const meta::Command& command, UniqueFunction<void(Status)> done);
 
-  Parts parts_;
+  Dependencies parts_;
   meta::Api meta_;
 };
 

@@ -18,7 +18,7 @@ constexpr size_t kSaltBytes = 16;
 constexpr size_t kHashBytes = 32;
 constexpr uint64_t kMemoryMax = 64 * 1024 * 1024;
 
-struct Cost {
+struct ScryptCost {
   uint64_t log2_n = 14;
   uint64_t r = 8;
   uint64_t p = 1;
@@ -28,7 +28,7 @@ const unsigned char* bytes_of(std::string_view text) {
   return reinterpret_cast<const unsigned char*>(text.data());
 }
 
-std::string scrypt(std::string_view password, std::string_view salt, const Cost& cost) {
+std::string scrypt(std::string_view password, std::string_view salt, const ScryptCost& cost) {
   std::string out(kHashBytes, '\0');
   const int done = EVP_PBE_scrypt(password.data(), password.size(), bytes_of(salt), salt.size(),
                                   uint64_t{1} << cost.log2_n, cost.r, cost.p, kMemoryMax,
@@ -82,7 +82,7 @@ bool equal_in_constant_time(std::string_view left, std::string_view right) {
 std::string hash_token(std::string_view secret) { return "sha256$" + hex(sha256(secret)); }
 
 Result<std::string> hash_password(std::string_view password) {
-  const Cost cost;
+  const ScryptCost cost;
   const std::string salt = random_bytes(kSaltBytes);
   const std::string hash = scrypt(password, salt, cost);
   if (hash.empty()) {
@@ -94,7 +94,7 @@ Result<std::string> hash_password(std::string_view password) {
 
 bool password_matches(std::string_view password, std::string_view hash) {
   const std::vector<std::string_view> parts = split(hash, '$');
-  Cost cost;
+  ScryptCost cost;
   const bool readable = parts.size() == 6 && parts[0] == "scrypt" &&
                         read_number(parts[1], 20, cost.log2_n) &&
                         read_number(parts[2], 32, cost.r) && read_number(parts[3], 16, cost.p);

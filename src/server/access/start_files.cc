@@ -69,7 +69,7 @@ Status check_directory(const std::string& data) {
 
 }  // namespace
 
-Status check_acceptance(const StartFiles& files) {
+Status check_acceptance(const StartupFiles& files) {
   const auto context = os::make_tls({files.authority, files.certificate, files.key});
   Status status;
   if (context.ok()) {
@@ -82,7 +82,7 @@ Status check_acceptance(const StartFiles& files) {
   return status;
 }
 
-Status check_files(const StartFiles& files) {
+Status check_files(const StartupFiles& files) {
   std::string problems;
   const auto collect = [&problems](const Status& status, const std::string& prefix) {
     if (!status.ok()) {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// StartFiles: validates what a server needs at startup besides its configuration: the TLS files,
+// StartupFiles: validates what a server needs at startup besides its configuration: the TLS files,
 // the root token and the data directory.
 #pragma once
 
@@ -15,7 +15,7 @@ namespace quorate::server {
 // Fails if other users can read the file, or if the token is too short.
 [[nodiscard]] Result<std::string> read_root_token(const std::string& path);
 
-struct StartFiles {
+struct StartupFiles {
   std::string data;            // the directory
   std::string authority = {};  // PEM files, all three or none
   std::string certificate = {};
@@ -29,9 +29,9 @@ struct StartFiles {
 // Checks that the certificate and key are acceptable to other nodes, that the root token file is
 // readable only by its owner, and that the data directory is writable. Reports all problems, one
 // per line, and changes nothing.
-[[nodiscard]] Status check_files(const StartFiles& files);
+[[nodiscard]] Status check_files(const StartupFiles& files);
 // Checks that other nodes would accept this node's TLS certificate. A starting server treats a
 // failure of this check only as a warning.
-[[nodiscard]] Status check_acceptance(const StartFiles& files);
+[[nodiscard]] Status check_acceptance(const StartupFiles& files);
 
 }  // namespace quorate::server

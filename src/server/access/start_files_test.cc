@@ -27,7 +27,7 @@ class Files : public ::testing::Test {
   }
   ~Files() override { std::filesystem::remove_all(folder_); }
 
-  [[nodiscard]] StartFiles whole() const {
+  [[nodiscard]] StartupFiles whole() const {
     return {folder_ + "/new/data", folder_ + "/ca.pem", folder_ + "/node-1.pem",
             folder_ + "/node-1.key", folder_ + "/token"};
   }
@@ -42,7 +42,7 @@ TEST_F(Files, valid_startup_files_pass_the_check) {
 }
 
 TEST_F(Files, each_invalid_file_is_named_in_the_error) {
-  StartFiles files = whole();
+  StartupFiles files = whole();
   files.key = folder_ + "/node-2.key";
   EXPECT_NE(check_files(files).message().find("tls: "), std::string::npos);
   files = whole();
@@ -57,7 +57,7 @@ TEST_F(Files, each_invalid_file_is_named_in_the_error) {
 }
 
 TEST_F(Files, a_certificate_of_another_node_or_authority_is_refused) {
-  StartFiles files = whole();
+  StartupFiles files = whole();
   files.node = NodeId(1001);
   EXPECT_EQ(check_files(files).message(), "") << "a further process of node 1";
   files.node = NodeId(2);
@@ -76,7 +76,7 @@ TEST_F(Files, a_certificate_of_another_node_or_authority_is_refused) {
 }
 
 TEST_F(Files, all_errors_are_reported_together) {
-  StartFiles files = whole();
+  StartupFiles files = whole();
   files.data = folder_ + "/token";
   files.authority = folder_ + "/none.pem";
   files.root_token = folder_ + "/none";

@@ -12,10 +12,10 @@
 namespace quorate::server {
 namespace {
 
-using http::In;
+using http::ParameterIn;
 using http::Request;
 using http::Responder;
-using ReadKind = Backups::Read::Kind;
+using ReadKind = Backups::ReadRequest::Kind;
 using StepKind = state::RestoreStep::Kind;
 
 // A restore sends the state of a group in pieces of at most this size. Applying a larger piece
@@ -106,8 +106,8 @@ void send_read(ReadKind kind, std::string bytes, const Responder& responder) {
 
 template <ReadKind kKind>
 Status read_backup(Backups& backups, const Request& request, const Responder& responder) {
-  http::Reading read;
-  Backups::Read wanted{
+  http::FirstError read;
+  Backups::ReadRequest wanted{
       .kind = kKind,
       .group = read(group_in(backups, request)),
       .backup = read(number_in(request, "backup")),
@@ -135,7 +135,7 @@ Status read_backup(Backups& backups, const Request& request, const Responder& re
 }
 
 Status put_archive(Backups& backups, const Request& request, const Responder& responder) {
-  http::Reading read;
+  http::FirstError read;
   const auto body = read(http::read_body(request, {"at_ms", "gap_ms", "indexes"}));
   const auto stamp_of = [&](std::string_view name) {
     const uint64_t millis = read(http::number_field(body, name)).value_or(0);
@@ -176,7 +176,7 @@ Status get_revision(Backups& backups, const Request& request, const Responder& r
 
 template <StepKind kKind>
 Status restore_step(Backups& backups, const Request& request, const Responder& responder) {
-  http::Reading read;
+  http::FirstError read;
   const GroupId group = read(group_in(backups, request));
   const auto level = static_cast<uint8_t>(read(number_in(request, "level", state::kFormatLevel)));
   const state::RestoreStep step{.kind = kKind,
@@ -199,20 +199,20 @@ Status restore_step(Backups& backups, const Request& request, const Responder& r
 
 // ---- the route table ----------------------------------------------------------------------------
 
-constexpr http::Parameter kOfGroup = {"group", In::kQuery, "integer",
+constexpr http::Parameter kOfGroup = {"group", ParameterIn::kQuery, "integer",
                                       "The Raft group. Default: 0."};
-constexpr http::Parameter kOfBackup = {"backup", In::kQuery, "integer",
+constexpr http::Parameter kOfBackup = {"backup", ParameterIn::kQuery, "integer",
                                        "A random number that identifies the backup."};
-constexpr http::Parameter kOfNode = {"node", In::kQuery, "integer",
+constexpr http::Parameter kOfNode = {"node", ParameterIn::kQuery, "integer",
                                      "The node that has opened the snapshot."};
-constexpr http::Parameter kOfSurvivor = {"survivor", In::kQuery, "boolean",
+constexpr http::Parameter kOfSurvivor = {"survivor", ParameterIn::kQuery, "boolean",
                                          "Read only this node's files; no quorum is needed."};
-constexpr http::Parameter kOfOffset = {"offset", In::kQuery, "integer",
+constexpr http::Parameter kOfOffset = {"offset", ParameterIn::kQuery, "integer",
                                        "The offset of the first byte. Default: 0."};
-constexpr http::Parameter kOfRestore = {"restore", In::kQuery, "integer",
+constexpr http::Parameter kOfRestore = {"restore", ParameterIn::kQuery, "integer",
                                         "A random number that identifies the restore."};
 constexpr http::Parameter kOfCutoffs = {
-    "before", In::kQuery, "string",
+    "before", ParameterIn::kQuery, "string",
     "For halted groups, the commands before which the backup ends, such as `1-57-0,4-90-2`."};
 constexpr http::Parameter kPositionParameters[] = {kOfSurvivor, kOfCutoffs};
 constexpr http::Parameter kOpenParameters[] = {kOfBackup, kOfGroup, kOfNode, kOfSurvivor,
@@ -225,40 +225,42 @@ constexpr http::Parameter kLogParameters[] = {
     kOfNode,
     kOfSurvivor,
     kOfCutoffs,
-    {"after", In::kQuery, "integer", "The index of the last entry that the client has."},
-    {"through", In::kQuery, "integer", "The index of the last entry to return."},
-    {"stamp", In::kQuery, "integer", "Expected timestamp of entry `after`, to verify the log."}};
+    {"after", ParameterIn::kQuery, "integer", "The index of the last entry that the client has."},
+    {"through", ParameterIn::kQuery, "integer", "The index of the last entry to return."},
+    {"stamp", ParameterIn::kQuery, "integer",
+     "Expected timestamp of entry `after`, to verify the log."}};
 constexpr http::Parameter kArchiveParameters[] = {
-    {"archive", In::kPath, "string", "The name of the archive."}};
+    {"archive", ParameterIn::kPath, "string", "The name of the archive."}};
 constexpr http::Parameter kRevisionParameters[] = {kOfGroup};
 constexpr http::Parameter kStepParameters[] = {kOfRestore, kOfGroup};
 constexpr http::Parameter kBeginParameters[] = {
     kOfRestore,
     kOfGroup,
-    {"only_users", In::kQuery, "boolean",
+    {"only_users", ParameterIn::kQuery, "boolean",
      "Keep the data; only restore users and API tokens, and advance the fencing tokens."}};
 constexpr http::Parameter kLoadParameters[] = {
     kOfRestore,
     kOfGroup,
     kOfOffset,
-    {"last", In::kQuery, "boolean", "True if this is the last piece of the image."},
-    {"level", In::kQuery, "integer", "The format level of the image being restored. Default: 0."}};
+    {"last", ParameterIn::kQuery, "boolean", "True if this is the last piece of the image."},
+    {"level", ParameterIn::kQuery, "integer",
+     "The format level of the image being restored. Default: 0."}};
 
-constexpr http::RouteText backup_route(http::Method method, std::string_view pattern,
-                                       std::string_view summary,
-                                       std::span<const http::Parameter> parameters,
-                                       std::string_view answer = "{}") {
+constexpr http::RouteDoc backup_route(http::Method method, std::string_view pattern,
+                                      std::string_view summary,
+                                      std::span<const http::Parameter> parameters,
+                                      std::string_view answer = "{}") {
   return {.method = method,
           .pattern = pattern,
           .group = "Backups",
           .summary = summary,
           .parameters = parameters,
           .answer_example = answer,
-          .access = http::Access::kAdmin,
+          .access = http::RouteAccess::kAdmin,
           .answers_raw = answer.empty()};
 }
-constexpr http::RouteText routine(http::RouteText text, http::Body body = http::Body::kNone,
-                                  std::string_view body_example = {}) {
+constexpr http::RouteDoc routine(http::RouteDoc text, http::BodyKind body = http::BodyKind::kNone,
+                                 std::string_view body_example = {}) {
   text.is_routine = true;
   text.body = body;
   text.body_example = body_example;
@@ -266,7 +268,7 @@ constexpr http::RouteText routine(http::RouteText text, http::Body body = http::
 }
 
 using http::Method;
-constexpr http::RouteRow<Backups> kBackupRoutes[] = {
+constexpr http::RouteDefinition<Backups> kBackupRoutes[] = {
     {backup_route(Method::kGet, "/cluster/backup/position",
                   "Get a log index for each group. Together they cover every write that was "
                   "acknowledged before the returned time. `unchecked` lists the nodes that could "
@@ -296,7 +298,7 @@ constexpr http::RouteRow<Backups> kBackupRoutes[] = {
                           "Record the log position that a backup archive has copied. All nodes "
                           "retain the entries after that position.",
                           kArchiveParameters),
-             http::Body::kJson, R"({"at_ms":1700000000000,"gap_ms":0,"indexes":[9,4]})"),
+             http::BodyKind::kJson, R"({"at_ms":1700000000000,"gap_ms":0,"indexes":[9,4]})"),
      put_archive},
     {backup_route(Method::kDelete, "/cluster/backup/archives/{archive}",
                   "Stop retaining log entries for a backup archive.", kArchiveParameters),
@@ -313,7 +315,7 @@ constexpr http::RouteRow<Backups> kBackupRoutes[] = {
      restore_step<StepKind::kBegin>},
     {routine(backup_route(Method::kPost, "/cluster/restore/load",
                           "Upload the next piece of a group's backed-up state.", kLoadParameters),
-             http::Body::kRaw),
+             http::BodyKind::kRaw),
      restore_step<StepKind::kLoad>},
     {backup_route(Method::kPost, "/cluster/restore/commit",
                   "Finish restoring an empty group: replace its state with the uploaded backup.",

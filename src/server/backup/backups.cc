@@ -27,7 +27,7 @@ constexpr Duration kArchiveLagWarned = Duration::seconds(900);
 
 constexpr std::string_view kArchivePrefix = "archive/";
 
-std::string encode_read(const Backups::Read& read) {
+std::string encode_read(const Backups::ReadRequest& read) {
   std::string bytes;
   Writer writer(bytes);
   writer.u8(kAsksForBackup);
@@ -117,7 +117,7 @@ Status check_not_beyond(const node::CommandId& cutoff, node::Group& group, NodeI
   }
   if (const auto& skip = group.crash_guard().awaited_skip(); skip.has_value() && skip != suspect) {
     return Status(Code::kPreconditionFailed,
-                  name + " is halted only by the file " + node::Skip::file_of(*skip) +
+                  name + " is halted only by the file " + node::SkippedCommand::file_of(*skip) +
                       "; unless a node has a skipped- file, delete it and restart the node");
   }
   if (!group.state().is_halted() && (suspect > cutoff || group.applied() < group.log().commit())) {
@@ -131,7 +131,7 @@ Status check_not_beyond(const node::CommandId& cutoff, node::Group& group, NodeI
 }  // namespace
 
 uint64_t Backups::cluster() const {
-  const meta::Map* const map = parts_.placement.map();
+  const meta::ClusterMap* const map = parts_.placement.map();
   if (map == nullptr) {
     return 0;
   }
@@ -184,7 +184,7 @@ void Backups::find_position(bool is_survivor, const Cutoffs& halted,
 
 void Backups::ask_data_groups(Position position, const Cutoffs& halted,
                               UniqueFunction<void(Result<Position>)> done) {
-  struct Gathering {
+  struct FanOut {
     Position position;
     UniqueFunction<void(Result<Position>)> done;
     size_t left = 0;
@@ -197,8 +197,8 @@ void Backups::ask_data_groups(Position position, const Cutoffs& halted,
       }
     }
   }
-  const auto all = std::make_shared<Gathering>(
-      Gathering{std::move(position), std::move(done), parts_.node.groups()});
+  const auto all =
+      std::make_shared<FanOut>(FanOut{std::move(position), std::move(done), parts_.node.groups()});
   const auto finish = [all](Result<Index> meta) {
     if (meta.ok() && *meta != all->position.indexes[0]) {
       meta = Status(Code::kUnavailable, "the cluster's metadata is changing; try again");
@@ -227,7 +227,7 @@ void Backups::check_cutoff(const node::CommandId& cutoff, std::vector<NodeId> no
   }
   const NodeId node = nodes.back();
   nodes.pop_back();
-  read({.kind = Read::Kind::kCheck, .group = cutoff.group, .cutoff = cutoff}, node,
+  read({.kind = ReadRequest::Kind::kCheck, .group = cutoff.group, .cutoff = cutoff}, node,
        [this, cutoff, nodes, done = std::move(done)](Result<std::string> checked) mutable {
          if (!checked.ok()) {
            return done(checked.status());
@@ -244,21 +244,22 @@ void Backups::ask_index(GroupId group, const Cutoffs& halted,
     return check_cutoff(halted.at(group), sources_of(group), std::move(done));
   }
   const std::string nothing = state::encode_ready_query({});
-  parts_.node.query({.group = group,
-                     .service = group.none() ? state::ServiceId::kMeta : state::ServiceId::kKv,
-                     .mode = {},
-                     .body = nothing,
-                     .timeout = kReadTimeout,
-                     .is_internal = true},
-                    lifetime_.guard([done = std::move(done)](const Status& status, std::string_view,
-                                                             const state::Origin& origin) mutable {
-                      done(status.ok() ? Result<Index>(origin.index) : Result<Index>(status));
-                    }));
+  parts_.node.query(
+      {.group = group,
+       .service = group.none() ? state::ServiceId::kMeta : state::ServiceId::kKv,
+       .mode = {},
+       .body = nothing,
+       .timeout = kReadTimeout,
+       .is_internal = true},
+      lifetime_.guard([done = std::move(done)](const Status& status, std::string_view,
+                                               const state::AnswerOrigin& origin) mutable {
+        done(status.ok() ? Result<Index>(origin.index) : Result<Index>(status));
+      }));
 }
 
 // ---- choosing a node ----------------------------------------------------------------------------
 
-void Backups::read(const Read& read, NodeId node, Answered done) {
+void Backups::read(const ReadRequest& read, NodeId node, Answered done) {
   if (read.is_survivor) {
     return done(read_here(read));
   }
@@ -288,7 +289,7 @@ std::vector<NodeId> Backups::holders_of(GroupId group) const {
   if (parts_.node.group(group) != nullptr) {
     add(parts_.node.id());
   }
-  const meta::Map* const map = parts_.placement.map();
+  const meta::ClusterMap* const map = parts_.placement.map();
   if (const meta::Group* const entry = map == nullptr ? nullptr : map->group(group)) {
     std::ranges::for_each(entry->reported.members.voters, add);
     std::ranges::for_each(entry->wanted, add);
@@ -299,7 +300,7 @@ std::vector<NodeId> Backups::holders_of(GroupId group) const {
 // Tries the nodes in turn. If all fail, kUnavailable is reported in preference to other errors, so
 // that the client retries: the unavailable node may still have entries that the others have
 // dropped.
-void Backups::read_from(const Read& read, std::vector<NodeId> nodes, Status failure,
+void Backups::read_from(const ReadRequest& read, std::vector<NodeId> nodes, Status failure,
                         Answered done) {
   if (nodes.empty()) {
     return done(failure.ok() ? Status(Code::kUnavailable,
@@ -341,17 +342,18 @@ void Backups::read_from(const Read& read, std::vector<NodeId> nodes, Status fail
 
 std::string Backups::answer(std::string_view question) {
   Reader reader(question.substr(1));
-  Read read{static_cast<Read::Kind>(reader.u8()),
-            reader.id<GroupId>(),
-            reader.u64(),
-            reader.varint(),
-            reader.id<Index>(),
-            reader.stamp()};
+  ReadRequest read{static_cast<ReadRequest::Kind>(reader.u8()),
+                   reader.id<GroupId>(),
+                   reader.u64(),
+                   reader.varint(),
+                   reader.id<Index>(),
+                   reader.stamp()};
   const std::string_view cutoff = reader.rest();
   read.cutoff = node::CommandId::parse(cutoff);
-  const bool needs_cutoff = !cutoff.empty() || read.kind == Read::Kind::kCheck;
+  const bool needs_cutoff = !cutoff.empty() || read.kind == ReadRequest::Kind::kCheck;
   Result<std::string> result = Status(Code::kCorrupted, "cannot decode a request for a backup");
-  if (reader.ok() && read.kind <= Read::Kind::kCheck && read.cutoff.has_value() == needs_cutoff) {
+  if (reader.ok() && read.kind <= ReadRequest::Kind::kCheck &&
+      read.cutoff.has_value() == needs_cutoff) {
     result = read_here(read);
   }
   std::string answer;
@@ -364,8 +366,8 @@ std::string Backups::answer(std::string_view question) {
 
 // ---- reading the local replica ------------------------------------------------------------------
 
-Result<std::string> Backups::read_here(const Read& read) {
-  if (read.kind == Read::Kind::kClose) {
+Result<std::string> Backups::read_here(const ReadRequest& read) {
+  if (read.kind == ReadRequest::Kind::kClose) {
     backups_.erase(read.backup);
     return std::string();
   }
@@ -374,17 +376,17 @@ Result<std::string> Backups::read_here(const Read& read) {
     backup->second.ends = now_ + kBackupSilenceMax;
   }
   node::Group* const group = parts_.node.group(read.group);
-  if (read.kind == Read::Kind::kCheck) {
+  if (read.kind == ReadRequest::Kind::kCheck) {
     if (group != nullptr) {
       RETURN_IF_ERROR(check_not_beyond(*read.cutoff, *group, parts_.node.id()));
     }
     return std::string();
   }
-  if (read.kind != Read::Kind::kSnapshot) {
+  if (read.kind != ReadRequest::Kind::kSnapshot) {
     if (group == nullptr) {
       return Status(Code::kNotFound, "this node has no replica of " + group_name(read.group));
     }
-    if (read.kind == Read::Kind::kOpen) {
+    if (read.kind == ReadRequest::Kind::kOpen) {
       return open(read, *group);
     }
     return read_log(read, *group);
@@ -400,7 +402,7 @@ Result<std::string> Backups::read_here(const Read& read) {
   return snapshot.file->read(read.from, kSnapshotPieceBytes);
 }
 
-Result<std::string> Backups::open(const Read& read, node::Group& group) {
+Result<std::string> Backups::open(const ReadRequest& read, node::Group& group) {
   const bool is_halted = read.cutoff.has_value();
   if (is_halted && halted_at(group) != read.cutoff) {
     return Status(Code::kPreconditionFailed, group_name(read.group) + " is not halted at command " +
@@ -474,7 +476,7 @@ Index Backups::snapshot_index(GroupId group) const {
 
 // Returns the last entry that may be read. A replica that waits for the vote on a skip does not
 // know yet whether the command belongs in a backup.
-Index Backups::readable_end(const Read& read, node::Group& group) const {
+Index Backups::readable_end(const ReadRequest& read, node::Group& group) const {
   if (read.is_survivor) {
     return group.raft().last_index();
   }
@@ -490,7 +492,7 @@ Index Backups::readable_end(const Read& read, node::Group& group) const {
   return end;
 }
 
-Result<std::string> Backups::read_log(const Read& read, node::Group& group) {
+Result<std::string> Backups::read_log(const ReadRequest& read, node::Group& group) {
   const Index after(read.from);
   const Index end = readable_end(read, group);
   const Index compacted = parts_.node.storage().wal().compacted(read.group);
@@ -536,7 +538,7 @@ void Backups::store_archive(const std::string& name, const Archive& archive, Don
                                   encode_archive(archive)};
   meta_.query(meta::GetObject{create.kind, create.name}, {},
               [this, alive = lifetime_.observe(), create, done = std::move(done)](
-                  const meta::Answer& answer, const state::Origin&) mutable {
+                  const meta::Answer& answer, const state::AnswerOrigin&) mutable {
                 const auto* const found =
                     answer.ok() ? std::get_if<meta::ObjectFound>(&*answer) : nullptr;
                 if (!alive || (!answer.ok() && answer.status().code() != Code::kNotFound)) {
@@ -548,17 +550,18 @@ void Backups::store_archive(const std::string& name, const Archive& archive, Don
                                                found->object.options, create.options};
                 }
                 meta_.apply(command, [done = std::move(done)](const meta::Answer& stored,
-                                                              const state::Origin&) mutable {
+                                                              const state::AnswerOrigin&) mutable {
                   done(stored.status());
                 });
               });
 }
 
 void Backups::remove_archive(const std::string& name, Done done) {
-  meta_.apply(meta::DeleteObject{state::ServiceId::kNode, std::string(kArchivePrefix) + name},
-              [done = std::move(done)](const meta::Answer& answer, const state::Origin&) mutable {
-                done(answer.status());
-              });
+  meta_.apply(
+      meta::DeleteObject{state::ServiceId::kNode, std::string(kArchivePrefix) + name},
+      [done = std::move(done)](const meta::Answer& answer, const state::AnswerOrigin&) mutable {
+        done(answer.status());
+      });
 }
 
 void Backups::poll(Instant now, uint64_t log_bytes_max) {
@@ -584,7 +587,7 @@ void Backups::load_archives() {
   knows_archives_ = true;
   generation_ = catalogue->map().generation;
   archives_.clear();
-  for (const meta::Object& object : catalogue->objects(state::ServiceId::kNode)) {
+  for (const meta::CatalogObject& object : catalogue->objects(state::ServiceId::kNode)) {
     if (object.name.starts_with(kArchivePrefix)) {
       archives_[object.name.substr(kArchivePrefix.size())] = decode_archive(object.options);
     }
@@ -676,7 +679,7 @@ void Backups::find_revision(GroupId group, UniqueFunction<void(Result<Revision>)
   }
   parts_.kv.stats_of(
       group, {}, {},
-      [done = std::move(done)](const Result<kv::Usage>& usage, const state::Origin&) mutable {
+      [done = std::move(done)](const Result<kv::Usage>& usage, const state::AnswerOrigin&) mutable {
         if (usage.ok()) {
           done(usage->revision);
         } else {
@@ -700,7 +703,7 @@ void Backups::restore(GroupId group, const state::RestoreStep& step, uint8_t lev
                        .body = body,
                        .level = level},
                       [done = std::move(done)](const Status& status, std::string_view answer,
-                                               const state::Origin&) mutable {
+                                               const state::AnswerOrigin&) mutable {
                         Reader reader(answer);
                         done(status.ok() ? state::decode_status(reader) : status);
                       });

@@ -40,7 +40,7 @@ namespace quorate::server {
 
 class Backups {
  public:
-  struct Parts {
+  struct Dependencies {
     node::Node& node;
     kv::Api& kv;
     const node::Placement& placement;
@@ -57,7 +57,7 @@ class Backups {
     Position position = {};
     Stamp gap_at = {};  // when its archiver last found a gap; zero if never
   };
-  struct Read {
+  struct ReadRequest {
     enum class Kind : uint8_t {
       kOpen,      // returns ready u8, node varint, the snapshot's index varint and bytes varint
       kSnapshot,  // returns bytes of the open snapshot from `from` on
@@ -83,7 +83,7 @@ class Backups {
   using Answered = UniqueFunction<void(Result<std::string>)>;
 
   // The objects in `parts` must outlive this one.
-  explicit Backups(const Parts& parts) : parts_(parts), meta_(parts.node) {}
+  explicit Backups(const Dependencies& parts) : parts_(parts), meta_(parts.node) {}
   Backups(const Backups&) = delete;
   Backups& operator=(const Backups&) = delete;
 
@@ -92,9 +92,9 @@ class Backups {
   // gets the index of its cutoff, unless a live replica can apply the log beyond that command.
   void find_position(bool is_survivor, const Cutoffs& halted,
                      UniqueFunction<void(Result<Position>)> done);
-  // Reads from a snapshot or a log on `node` (see Read::Kind). If `node` is zero, any suitable node
-  // is chosen.
-  void read(const Read& read, NodeId node, Answered done);
+  // Reads from a snapshot or a log on `node` (see ReadRequest::Kind). If `node` is zero, any
+  // suitable node is chosen.
+  void read(const ReadRequest& read, NodeId node, Answered done);
   // Serves a read that another node has forwarded.
   [[nodiscard]] std::string answer(std::string_view question);
   void store_archive(const std::string& name, const Archive& archive, Done done);
@@ -140,17 +140,17 @@ class Backups {
   [[nodiscard]] std::vector<NodeId> holders_of(GroupId group) const;
   [[nodiscard]] bool is_down(NodeId node) const;
   [[nodiscard]] std::vector<NodeId> sources_of(GroupId group) const;
-  void read_from(const Read& read, std::vector<NodeId> nodes, Status failure, Answered done);
-  [[nodiscard]] Result<std::string> read_here(const Read& read);
-  [[nodiscard]] Result<std::string> open(const Read& read, node::Group& group);
+  void read_from(const ReadRequest& read, std::vector<NodeId> nodes, Status failure, Answered done);
+  [[nodiscard]] Result<std::string> read_here(const ReadRequest& read);
+  [[nodiscard]] Result<std::string> open(const ReadRequest& read, node::Group& group);
   [[nodiscard]] bool awaits_new_snapshot(Snapshot& snapshot, node::Group& group);
-  [[nodiscard]] Result<std::string> read_log(const Read& read, node::Group& group);
-  [[nodiscard]] Index readable_end(const Read& read, node::Group& group) const;
+  [[nodiscard]] Result<std::string> read_log(const ReadRequest& read, node::Group& group);
+  [[nodiscard]] Index readable_end(const ReadRequest& read, node::Group& group) const;
   [[nodiscard]] Index snapshot_index(GroupId group) const;
   void load_archives();
   void update_readers();
 
-  const Parts parts_;
+  const Dependencies parts_;
   meta::Api meta_;
   std::map<uint64_t, Backup> backups_;
   std::map<std::string, Archive> archives_;  // a copy from the local catalogue

@@ -31,13 +31,13 @@ constexpr size_t kWaitersShown = 200;
 constexpr Duration kQueryTimeout = Duration::seconds(2);
 
 constexpr http::Parameter kParameters[] = {
-    {"prefix", http::In::kQuery, "string",
+    {"prefix", http::ParameterIn::kQuery, "string",
      "Only locks whose names begin with this prefix. Default: all."},
-    {"limit", http::In::kQuery, "integer",
+    {"limit", http::ParameterIn::kQuery, "integer",
      "Maximum number of locks in the response. Default: 100."},
-    {"domain", http::In::kQuery, "integer",
+    {"domain", http::ParameterIn::kQuery, "integer",
      "The lock domain, which is a namespace for locks. Default: 0."}};
-constexpr http::RouteText kText = {
+constexpr http::RouteDoc kText = {
     .method = http::Method::kGet,
     .pattern = "/v1/locks:busy",
     .group = "Locks",
@@ -161,7 +161,7 @@ void BusyLocks::bind(http::Router& router) {
   });
 }
 
-std::string BusyLocks::encode(const Question& question) {
+std::string BusyLocks::encode(const LockFilter& question) {
   std::string bytes;
   Writer writer(bytes);
   writer.u8(kAsksForLocks);
@@ -173,7 +173,7 @@ std::string BusyLocks::encode(const Question& question) {
 
 std::string BusyLocks::answer(std::string_view question) const {
   Reader reader(question);
-  Question asked;
+  LockFilter asked;
   const bool is_kind = reader.u8() == kAsksForLocks;
   asked.domain = reader.id<lock::DomainId>();
   asked.limit = std::min(reader.varint(), kRowsMax);
@@ -184,7 +184,7 @@ std::string BusyLocks::answer(std::string_view question) const {
   return "";
 }
 
-std::string BusyLocks::query_local(const Question& question) const {
+std::string BusyLocks::query_local(const LockFilter& question) const {
   const GroupId id = locks_.group_of(question.domain);
   const node::Group* const group = std::as_const(node_).group(id);
   const state::LocalRead here = node_.peek(id, state::ServiceId::kLock);
@@ -217,9 +217,9 @@ Status BusyLocks::ask(const http::Request& request, const http::Responder& respo
   const Result<uint64_t> limit = number("limit", kRowsDefault);
   RETURN_IF_ERROR(domain);
   RETURN_IF_ERROR(limit);
-  const Question question = {lock::DomainId(*domain),
-                             std::string(request.query_value("prefix").value_or("")),
-                             std::clamp<uint64_t>(*limit, 1, kRowsMax)};
+  const LockFilter question = {lock::DomainId(*domain),
+                               std::string(request.query_value("prefix").value_or("")),
+                               std::clamp<uint64_t>(*limit, 1, kRowsMax)};
   const lock::List list = {.domain = question.domain, .prefix = question.prefix};
   RETURN_IF_ERROR(verb::check(list));
   RETURN_IF_ERROR(verb::permit(request.caller.get(), state::ServiceId::kLock, list));

@@ -32,15 +32,15 @@ class BusyLocks {
   [[nodiscard]] std::string answer(std::string_view question) const;
 
  private:
-  struct Question {
+  struct LockFilter {
     service::lock::DomainId domain;
     std::string prefix;
     uint64_t limit = 0;
   };
-  [[nodiscard]] static std::string encode(const Question& question);
+  [[nodiscard]] static std::string encode(const LockFilter& question);
 
   [[nodiscard]] Status ask(const http::Request& request, const http::Responder& responder);
-  [[nodiscard]] std::string query_local(const Question& question) const;
+  [[nodiscard]] std::string query_local(const LockFilter& question) const;
 
   node::Node& node_;
   http::Admin& admin_;

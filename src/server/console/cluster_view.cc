@@ -23,7 +23,7 @@ void write_value(uint32_t value, JsonWriter& json) {
 
 }  // namespace
 
-void History::push(Ring& ring, int64_t second, const TrafficPoints& points) {
+void TrafficHistory::push(Ring& ring, int64_t second, const TrafficPoints& points) {
   ring.points.push_back({second, points});
   const int64_t oldest = second - ring.step * static_cast<int64_t>(ring.size);
   while (ring.points.front().second <= oldest) {
@@ -31,7 +31,7 @@ void History::push(Ring& ring, int64_t second, const TrafficPoints& points) {
   }
 }
 
-void History::add(int64_t second, const TrafficPoints& points) {
+void TrafficHistory::add(int64_t second, const TrafficPoints& points) {
   push(seconds_, second, points);
   if (minute_.count != 0 && second / 60 != minute_.begin / 60) {
     end_minute();
@@ -59,7 +59,7 @@ void History::add(int64_t second, const TrafficPoints& points) {
 
 // Adds the finished minute to the history. It stores the mean request rate, but the worst p99
 // latency of any second, so that a short spike stays visible.
-void History::end_minute() {
+void TrafficHistory::end_minute() {
   TrafficPoints points = minute_.worst;
   for (size_t service = 0; service < points.size(); ++service) {
     if (points[service].requests != TrafficPoint::kNone) {
@@ -70,7 +70,7 @@ void History::end_minute() {
   minute_ = {};
 }
 
-void History::write(const Names& services, int64_t after, JsonWriter& json) const {
+void TrafficHistory::write(const Names& services, int64_t after, JsonWriter& json) const {
   json.begin_object();
   for (const auto& [name, ring] :
        {std::pair("seconds", &seconds_), std::pair("minutes", &minutes_)}) {
@@ -88,11 +88,11 @@ void History::write(const Names& services, int64_t after, JsonWriter& json) cons
   json.end_object();
 }
 
-void History::write_series(std::string_view name, const Ring& ring, int64_t after, Line line,
-                           JsonWriter& json) {
+void TrafficHistory::write_series(std::string_view name, const Ring& ring, int64_t after,
+                                  ChartSeries line, JsonWriter& json) {
   json.key(name).begin_array();
   int64_t next = 0;  // 0 until the first point is written
-  for (const Point& point : ring.points) {
+  for (const HistoryPoint& point : ring.points) {
     if (point.second <= after) {
       continue;
     }
@@ -139,7 +139,7 @@ bool holds(const http::GroupStatus& group, NodeId node) {
   return names(group.voters) || names(group.learners);
 }
 
-void put_groups(const http::ClusterStatus& status, Values& values) {
+void put_groups(const http::ClusterStatus& status, ConsoleValues& values) {
   std::string leaderless;
   size_t count = 0;
   for (const http::GroupStatus& group : status.groups) {
@@ -164,7 +164,7 @@ void put_groups(const http::ClusterStatus& status, Values& values) {
   values["generation"] = std::to_string(status.generation);
 }
 
-void put_latency(const std::string& path, const Histogram& latency, Values& values) {
+void put_latency(const std::string& path, const Histogram& latency, ConsoleValues& values) {
   const auto micros = [&latency](uint32_t parts) {
     return latency.count() == 0 ? "null" : std::to_string(latency.quantile(parts) / 1'000);
   };
@@ -173,7 +173,7 @@ void put_latency(const std::string& path, const Histogram& latency, Values& valu
 }
 
 // One cell of the console's grid: a node's role in one Raft group, or in several adjacent groups.
-struct Cell {
+struct GridCell {
   size_t groups = 0;
   size_t led = 0;
   bool behind = false;
@@ -263,15 +263,15 @@ std::map<NodeId, Duration> ClusterView::lags() const {
   return lags;
 }
 
-Values ClusterView::values(const http::ClusterStatus& status) const {
-  Values values;
+ConsoleValues ClusterView::values(const http::ClusterStatus& status) const {
+  ConsoleValues values;
   put_groups(status, values);
   put_nodes(status, values);
   put_services(values);
   return values;
 }
 
-void ClusterView::put_nodes(const http::ClusterStatus& status, Values& values) const {
+void ClusterView::put_nodes(const http::ClusterStatus& status, ConsoleValues& values) const {
   const std::map<NodeId, Duration> lags = this->lags();
   for (const http::NodeStatus& node : status.nodes) {
     if (node.state == "removed") {
@@ -310,7 +310,7 @@ void ClusterView::put_nodes(const http::ClusterStatus& status, Values& values) c
   }
 }
 
-void ClusterView::put_services(Values& values) const {
+void ClusterView::put_services(ConsoleValues& values) const {
   const TrafficPoints traffic = this->traffic();
   const auto rate = [&traffic](ServiceId service) {
     const uint32_t requests = traffic[static_cast<size_t>(service)].requests;
@@ -355,13 +355,13 @@ std::set<GroupId> ClusterView::behind_of(NodeId node) const {
 std::string ClusterView::cells_of(NodeId node, const http::ClusterStatus& status) const {
   const size_t groups = status.groups.size();
   const std::set<GroupId> behind = behind_of(node);
-  std::vector<Cell> cells(std::min(groups, kCellsMax));
+  std::vector<GridCell> cells(std::min(groups, kCellsMax));
   for (size_t i = 0; i < groups; ++i) {
     const http::GroupStatus& group = status.groups[i];
     if (!holds(group, node)) {
       continue;
     }
-    Cell& cell = cells[i * cells.size() / groups];
+    GridCell& cell = cells[i * cells.size() / groups];
     ++cell.groups;
     if (group.leader == node) {
       ++cell.led;
@@ -370,7 +370,7 @@ std::string ClusterView::cells_of(NodeId node, const http::ClusterStatus& status
     cell.behind = cell.behind || (group.leader != node && behind.contains(group.id));
   }
   std::string letters;
-  for (const Cell& cell : cells) {
+  for (const GridCell& cell : cells) {
     letters.push_back(cell.letter());
   }
   return letters;

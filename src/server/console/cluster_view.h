@@ -25,7 +25,7 @@
 
 namespace quorate::server {
 
-// History: the request rate and p99 latency of the cluster and of each service. It keeps ten
+// TrafficHistory: the request rate and p99 latency of the cluster and of each service. It keeps ten
 // minutes at one-second resolution and a day at one-minute resolution, in memory.
 
 struct TrafficPoint {
@@ -39,7 +39,7 @@ struct TrafficPoint {
 // ServiceId::kNode is the total of all services.
 using TrafficPoints = std::array<TrafficPoint, state::kServicesMax>;
 
-class History {
+class TrafficHistory {
  public:
   static constexpr size_t kSeconds = 600;
   static constexpr size_t kMinutes = 1'440;
@@ -54,39 +54,39 @@ class History {
   void write(const Names& services, int64_t after, http::JsonWriter& json) const;
 
  private:
-  struct Point {
+  struct HistoryPoint {
     int64_t second = 0;
     TrafficPoints services;
   };
   struct Ring {
     int64_t step;
     size_t size;
-    std::deque<Point> points = {};
+    std::deque<HistoryPoint> points = {};
   };
   // The current minute, which is not complete yet.
-  struct Minute {
+  struct MinuteBucket {
     int64_t begin = 0;
     uint32_t count = 0;
     std::array<uint64_t, state::kServicesMax> requests = {};
     TrafficPoints worst;
   };
 
-  struct Line {
+  struct ChartSeries {
     state::ServiceId service;
     uint32_t TrafficPoint::*value;
   };
 
   void end_minute();
   static void push(Ring& ring, int64_t second, const TrafficPoints& points);
-  static void write_series(std::string_view name, const Ring& ring, int64_t after, Line line,
+  static void write_series(std::string_view name, const Ring& ring, int64_t after, ChartSeries line,
                            http::JsonWriter& json);
 
   Ring seconds_ = {1, kSeconds};
   Ring minutes_ = {60, kMinutes};
-  Minute minute_;
+  MinuteBucket minute_;
 };
 
-using Values = std::map<std::string, std::string>;
+using ConsoleValues = std::map<std::string, std::string>;
 
 class ClusterView {
  public:
@@ -114,20 +114,20 @@ class ClusterView {
   [[nodiscard]] TrafficPoints traffic() const;
   // The replication lag of each node that is behind.
   [[nodiscard]] std::map<NodeId, Duration> lags() const;
-  [[nodiscard]] Values values(const http::ClusterStatus& status) const;
+  [[nodiscard]] ConsoleValues values(const http::ClusterStatus& status) const;
 
  private:
-  struct Heard {
+  struct ReceivedSample {
     NodeSample sample;
     Instant at;
   };
 
-  void put_nodes(const http::ClusterStatus& status, Values& values) const;
-  void put_services(Values& values) const;
+  void put_nodes(const http::ClusterStatus& status, ConsoleValues& values) const;
+  void put_services(ConsoleValues& values) const;
   [[nodiscard]] std::string cells_of(NodeId node, const http::ClusterStatus& status) const;
   [[nodiscard]] Histogram latency_of(state::ServiceId service) const;
 
-  std::map<NodeId, Heard> nodes_;
+  std::map<NodeId, ReceivedSample> nodes_;
 };
 
 }  // namespace quorate::server

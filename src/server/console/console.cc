@@ -26,7 +26,7 @@ constexpr size_t kEventsAtOnce = 100;
 constexpr size_t kPeersAskedOften = 16;
 constexpr int64_t kRarely = 3;
 
-constexpr http::RouteText kSlowLogText = {
+constexpr http::RouteDoc kSlowLogText = {
     .method = http::Method::kGet,
     .pattern = "/cluster/slowlog",
     .group = "Cluster",
@@ -37,11 +37,11 @@ constexpr http::RouteText kSlowLogText = {
     .answer_example = R"({"nodes":[{"node":1,"commands":[{"id":7,"at_ms":1700000000000,)"
                       R"("duration_us":12000,"keyspace_id":0,"client":"10.0.0.5:41000",)"
                       R"("words":["KEYS","*"]}]}]})",
-    .access = http::Access::kAdmin};
+    .access = http::RouteAccess::kAdmin};
 
 }  // namespace
 
-Console::Console(const Sampler::Parts& parts, env::Timer& timer, http::Admin& admin,
+Console::Console(const Sampler::Dependencies& parts, env::Timer& timer, http::Admin& admin,
                  std::span<const verb::AnyApi> services)
     : parts_(parts),
       timer_(timer),
@@ -167,7 +167,7 @@ std::string Console::answer(std::string_view question) const {
     admin_.metrics().write(text);
     return text;
   }
-  const Result<SampleQuestion> asked = decode_question(question);
+  const Result<SampleRequest> asked = decode_question(question);
   NodeSample sample = sampler_.sample();
   (void)admin_.ready(sample.unready);
   sample.warnings = overload_warnings(parts_.node, parts_.long_commands);
@@ -182,7 +182,7 @@ std::string Console::answer(std::string_view question) const {
 }
 
 void Console::handle_sample(NodeSample sample) {
-  SampleQuestion& heard = heard_[sample.node];
+  SampleRequest& heard = heard_[sample.node];
   if (heard.started != sample.started) {
     heard = {sample.started, 0};
   }
@@ -219,7 +219,8 @@ void Console::find_events(const http::ClusterStatus& status) {
       {.status = status,
        .lags = lags,
        .incidents = sampler_.incidents(),
-       .list_incidents = [this](EventWatch::Place at) { return list_incidents(parts_.node, at); },
+       .list_incidents =
+           [this](EventDetector::Place at) { return list_incidents(parts_.node, at); },
        .now = parts_.clock.now()});
   for (Event& event : events) {
     new_events_.push_back(board_.events.add(std::move(event), status.node, parts_.clock.wall()));
@@ -227,8 +228,8 @@ void Console::find_events(const http::ClusterStatus& status) {
 }
 
 void Console::send_changes(const http::ClusterStatus& status) {
-  Values values = view_.values(status);
-  Values changes;
+  ConsoleValues values = view_.values(status);
+  ConsoleValues changes;
   std::vector<std::string> gone;
   for (const auto& [path, value] : values) {
     const auto before = board_.values.find(path);

@@ -31,7 +31,7 @@ class Console {
  public:
   // The references must outlive the Console. Its timers are not cancelled, so the loop must not run
   // after its destruction.
-  Console(const Sampler::Parts& parts, env::Timer& timer, http::Admin& admin,
+  Console(const Sampler::Dependencies& parts, env::Timer& timer, http::Admin& admin,
           std::span<const verb::AnyApi> services);
 
   [[nodiscard]] const ClusterView& view() const { return view_; }
@@ -56,17 +56,17 @@ class Console {
   void send_changes(const http::ClusterStatus& status);
   void run_at(Duration after_the_second, void (Console::*step)());
 
-  const Sampler::Parts parts_;
+  const Sampler::Dependencies parts_;
   env::Timer& timer_;
   http::Admin& admin_;
   Sampler sampler_;
   ClusterView view_;
-  EventWatch watch_;
-  std::vector<NodeId> peers_;               // the live peers
-  std::map<NodeId, SampleQuestion> heard_;  // the last event received from each node
-  std::vector<Event> new_events_;           // not yet published
-  Live::Board board_;
-  Live live_;
+  EventDetector watch_;
+  std::vector<NodeId> peers_;              // the live peers
+  std::map<NodeId, SampleRequest> heard_;  // the last event received from each node
+  std::vector<Event> new_events_;          // not yet published
+  LiveFeed::FeedSource board_;
+  LiveFeed live_;
   BusyLocks busy_locks_;
   std::function<std::string(std::string_view)> redis_;
   std::map<uint8_t, std::function<std::string(std::string_view)>> handlers_;

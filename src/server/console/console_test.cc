@@ -31,11 +31,11 @@ TEST(meter, each_command_belongs_to_a_service_or_to_none) {
 
 TEST(meter, reports_requests_per_second_and_the_latency_of_the_last_ten_seconds) {
   Metrics metrics;
-  Histogram& gets = metrics.histogram("quorate_http_request_seconds", "", Unit::kNanos,
+  Histogram& gets = metrics.histogram("quorate_http_request_seconds", "", HistogramUnit::kNanos,
                                       {{"route", "GET /v1/kv/{key...}"}});
-  Histogram& waits = metrics.histogram("quorate_http_request_seconds", "", Unit::kNanos,
+  Histogram& waits = metrics.histogram("quorate_http_request_seconds", "", HistogramUnit::kNanos,
                                        {{"route", "POST /v1/locks/{name...}/acquire"}});
-  Histogram& others = metrics.histogram("quorate_http_request_seconds", "", Unit::kNanos,
+  Histogram& others = metrics.histogram("quorate_http_request_seconds", "", HistogramUnit::kNanos,
                                         {{"route", "GET /cluster/status"}});
   http::Router router;
   router.add({http::Method::kGet, "/v1/kv/{key...}", "Keys and values"}, nullptr);
@@ -43,7 +43,7 @@ TEST(meter, reports_requests_per_second_and_the_latency_of_the_last_ten_seconds)
   router.add({http::Method::kGet, "/cluster/status", "Cluster"}, nullptr);
   gets.record_many(9'000'000, 1'000);
   others.record_many(9'000'000, 1'000);
-  Meter meter(metrics, router);
+  TrafficMeter meter(metrics, router);
   EXPECT_EQ(meter.collect(instant_at(0))[0].requests, 0u) << "there is nothing to compare with";
   gets.record_many(1'000'000, 300);
   waits.record(Duration::seconds(20));
@@ -81,7 +81,7 @@ TEST(sample, round_trips_and_damaged_bytes_are_refused) {
   sample.events = {{.number = 4,
                     .node = NodeId(2),
                     .at = Stamp::from_millis(5),
-                    .weight = Event::Weight::kWarning,
+                    .weight = Event::Severity::kWarning,
                     .kind = "dead",
                     .title = "title",
                     .detail = "detail",
@@ -128,7 +128,7 @@ TEST(cluster_view, sums_the_samples_of_all_nodes) {
   first.lags = {{NodeId(2), Duration::millis(1'500), {GroupId(1)}}};
   view.add_sample(std::move(first), instant_at(0));
   view.add_sample(sample_of(2, 100, 8'000'000), instant_at(0));
-  Values values = view.values(status);
+  ConsoleValues values = view.values(status);
   EXPECT_EQ(values["services.keys.rate"], "1000");
   EXPECT_EQ(values["services.keys.keys"], "30");
   EXPECT_EQ(values["services.locks.p99"], "null") << "nothing was measured";
@@ -162,7 +162,7 @@ TEST(cluster_view, groups_share_display_cells_if_there_are_many) {
   EXPECT_EQ(cells[1], '3') << "node 1 leads 3 of the first 9 groups";
 }
 
-std::string text_of(const History& history, int64_t after) {
+std::string text_of(const TrafficHistory& history, int64_t after) {
   std::string text;
   http::JsonWriter json(text);
   history.write({{ServiceId::kKv, "keys"}}, after, json);
@@ -170,7 +170,7 @@ std::string text_of(const History& history, int64_t after) {
 }
 
 TEST(history, keeps_samples_per_second_and_per_minute_including_gaps) {
-  History history;
+  TrafficHistory history;
   const auto add = [&history](int64_t second, uint32_t requests, uint32_t p99) {
     TrafficPoints points;
     points[static_cast<size_t>(ServiceId::kKv)] = {requests, p99};
@@ -189,7 +189,7 @@ TEST(history, keeps_samples_per_second_and_per_minute_including_gaps) {
   }
   const std::string text = text_of(history, 0);
   const std::string rates = text.substr(0, text.find("p99"));
-  EXPECT_EQ(std::count(rates.begin(), rates.end(), '1') - 2, int64_t{History::kSeconds})
+  EXPECT_EQ(std::count(rates.begin(), rates.end(), '1') - 2, int64_t{TrafficHistory::kSeconds})
       << "besides the step and the end";
 }
 

@@ -24,14 +24,14 @@ Event decode_event(Reader& reader) {
   event.node = reader.id<NodeId>();
   event.at = reader.stamp();
   const uint8_t weight = reader.u8();
-  event.weight = static_cast<Event::Weight>(weight);
+  event.weight = static_cast<Event::Severity>(weight);
   event.kind = std::string(reader.bytes());
   event.title = std::string(reader.bytes());
   event.detail = std::string(reader.bytes());
   const uint8_t service = reader.u8();
   event.service = static_cast<state::ServiceId>(service);
   event.name = std::string(reader.bytes());
-  if (weight > static_cast<uint8_t>(Event::Weight::kFailure) || service >= state::kServicesMax) {
+  if (weight > static_cast<uint8_t>(Event::Severity::kFailure) || service >= state::kServicesMax) {
     reader.fail();
   }
   return event;

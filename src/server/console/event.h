@@ -20,12 +20,12 @@
 namespace quorate::server {
 
 struct Event {
-  enum class Weight : uint8_t { kNote, kWarning, kFailure };
+  enum class Severity : uint8_t { kNote, kWarning, kFailure };
 
   uint64_t number = 0;  // sequence number in the recording process
   NodeId node = {};     // the node that recorded it
   Stamp at = {};
-  Weight weight = Weight::kNote;
+  Severity weight = Severity::kNote;
   std::string kind = {};  // machine-readable: leader, down, up, joined, ...
   std::string title = {};
   std::string detail = {};

@@ -11,7 +11,7 @@ namespace quorate::server {
 
 namespace {
 
-using Weight = Event::Weight;
+using Severity = Event::Severity;
 
 // A group is reported only if it has no leader for this long. That is enough for several elections,
 // so a normal failover is not reported as an outage.
@@ -68,14 +68,14 @@ bool records_nodes(const http::ClusterStatus& status) { return status.meta_leade
 
 }  // namespace
 
-std::vector<Event> EventWatch::update(StatusUpdate update) {
+std::vector<Event> EventDetector::update(StatusUpdate update) {
   events_.clear();
   if (begun_ == Instant::never()) {
     begun_ = update.now;
-    Event& event = add(Weight::kNote, "started", title_of(update.status.node) + " started",
+    Event& event = add(Severity::kNote, "started", title_of(update.status.node) + " started",
                        "Version " + update.status.version);
     if (update.status.start_damages != 0) {
-      event.weight = Weight::kWarning;
+      event.weight = Severity::kWarning;
       event.detail +=
           "; " + count_of(update.status.start_damages, "corrupted section", "corrupted sections") +
           " on its disk";
@@ -88,7 +88,8 @@ std::vector<Event> EventWatch::update(StatusUpdate update) {
   return std::exchange(events_, {});
 }
 
-Event& EventWatch::add(Weight weight, std::string kind, std::string title, std::string detail) {
+Event& EventDetector::add(Severity weight, std::string kind, std::string title,
+                          std::string detail) {
   Event& event = events_.emplace_back();
   event.weight = weight;
   event.kind = std::move(kind);
@@ -97,7 +98,7 @@ Event& EventWatch::add(Weight weight, std::string kind, std::string title, std::
   return event;
 }
 
-void EventWatch::check_leaders(const StatusUpdate& update) {
+void EventDetector::check_leaders(const StatusUpdate& update) {
   std::vector<GroupId> won;
   std::vector<NodeId> before;
   for (const http::GroupStatus& group : update.status.groups) {
@@ -130,13 +131,13 @@ void EventWatch::check_leaders(const StatusUpdate& update) {
       detail += " led before";
     }
   }
-  add(Weight::kNote, "leader", title_of(update.status.node) + " leads " + text_of(won),
+  add(Severity::kNote, "leader", title_of(update.status.node) + " leads " + text_of(won),
       std::move(detail));
 }
 
 // Reports groups without a leader. Only a group's first live voter does so, to avoid duplicate
 // events.
-void EventWatch::check_leaderless(const StatusUpdate& update) {
+void EventDetector::check_leaderless(const StatusUpdate& update) {
   std::vector<GroupId> lost;
   std::string detail;
   for (const http::GroupStatus& group : update.status.groups) {
@@ -169,11 +170,11 @@ void EventWatch::check_leaderless(const StatusUpdate& update) {
     if (title[0] == 'g') {
       title[0] = 'G';
     }
-    add(Weight::kFailure, "leaderless", std::move(title), std::move(detail));
+    add(Severity::kFailure, "leaderless", std::move(title), std::move(detail));
   }
 }
 
-void EventWatch::check_nodes(const StatusUpdate& update) {
+void EventDetector::check_nodes(const StatusUpdate& update) {
   const bool records = records_nodes(update.status);
   const bool is_first = nodes_.empty();
   std::map<NodeId, Node> gone = std::exchange(nodes_, {});
@@ -190,11 +191,11 @@ void EventWatch::check_nodes(const StatusUpdate& update) {
       node.state = now.state;
       node.alive = now.alive;
       if (records && !is_first) {
-        add(Weight::kNote, "joined", title_of(now.id) + " joined", now.raft_address);
+        add(Severity::kNote, "joined", title_of(now.id) + " joined", now.raft_address);
       }
     }
     if (records && node.state != now.state && now.state == "draining") {
-      add(Weight::kNote, "leaving",
+      add(Severity::kNote, "leaving",
           title_of(now.id) + (now.evicted ? " is being replaced" : " is leaving"),
           "Its groups are moved to other nodes");
     }
@@ -204,13 +205,13 @@ void EventWatch::check_nodes(const StatusUpdate& update) {
   }
   for (const auto& [id, node] : gone) {
     if (records) {
-      add(Weight::kNote, "removed", title_of(id) + " was removed");
+      add(Severity::kNote, "removed", title_of(id) + " was removed");
     }
   }
 }
 
-void EventWatch::check_liveness(const http::NodeStatus& now, Node& node,
-                                const StatusUpdate& update) {
+void EventDetector::check_liveness(const http::NodeStatus& now, Node& node,
+                                   const StatusUpdate& update) {
   if (now.alive == node.alive) {
     node.changed_at = Instant::never();
     return;
@@ -221,12 +222,12 @@ void EventWatch::check_liveness(const http::NodeStatus& now, Node& node,
   if (update.now - begun_ >= kOthersRecord && records_nodes(update.status)) {
     const std::string name = title_of(now.id);
     if (now.alive) {
-      add(Weight::kNote, "up", name + " responds again");
+      add(Severity::kNote, "up", name + " responds again");
     } else {
       const auto led = static_cast<uint64_t>(
           std::count_if(leaders_.begin(), leaders_.end(),
                         [&now](const auto& group) { return group.second == now.id; }));
-      add(Weight::kWarning, "down", name + " does not respond",
+      add(Severity::kWarning, "down", name + " does not respond",
           led == 0 ? "" : "It led " + count_of(led, "group", "groups"));
     }
   } else if (update.now - begun_ >= kOthersRecord && update.now - node.changed_at < kOthersRecord) {
@@ -236,7 +237,7 @@ void EventWatch::check_liveness(const http::NodeStatus& now, Node& node,
   node.changed_at = Instant::never();
 }
 
-void EventWatch::check_lag(const http::NodeStatus& now, Node& node, const StatusUpdate& update) {
+void EventDetector::check_lag(const http::NodeStatus& now, Node& node, const StatusUpdate& update) {
   const auto lag = update.lags.find(now.id);
   const bool is_behind = lag != update.lags.end() && lag->second >= kBehind && now.alive;
   if (is_behind && node.behind_since == Instant::never()) {
@@ -245,10 +246,10 @@ void EventWatch::check_lag(const http::NodeStatus& now, Node& node, const Status
   if (is_behind != node.is_behind && records_nodes(update.status)) {
     const std::string name = title_of(now.id);
     if (is_behind) {
-      add(Weight::kWarning, "behind", name + " is falling behind",
+      add(Severity::kWarning, "behind", name + " is falling behind",
           "It lacks entries that are " + seconds_of(lag->second) + " old");
     } else if (now.alive) {
-      add(Weight::kNote, "caught_up", name + " has caught up",
+      add(Severity::kNote, "caught_up", name + " has caught up",
           "It was behind for " + seconds_of(update.now - node.behind_since));
     }
   }
@@ -258,14 +259,14 @@ void EventWatch::check_lag(const http::NodeStatus& now, Node& node, const Status
   }
 }
 
-void EventWatch::check_incidents(StatusUpdate& update) {
-  std::map<Place, Led> before = std::exchange(led_, {});
+void EventDetector::check_incidents(StatusUpdate& update) {
+  std::map<Place, LedGroupTotals> before = std::exchange(led_, {});
   for (const auto& [place, total] : update.incidents) {
     const auto known = before.find(place);
     // A group's leader records an event when an incident counter grows. A new leader's first poll
     // only reads the counters, because the previous leader has recorded the earlier incidents.
     const bool is_first = known == before.end();
-    Led& led = led_[place];
+    LedGroupTotals& led = led_[place];
     if (!is_first) {
       led = std::move(known->second);
     }
@@ -274,7 +275,7 @@ void EventWatch::check_incidents(StatusUpdate& update) {
     }
     led.total = total;
     std::map<std::string, uint64_t> counts = std::exchange(led.counts, {});
-    for (const verb::Incident& incident : update.list_incidents(place)) {
+    for (const verb::IncidentCount& incident : update.list_incidents(place)) {
       led.counts[incident.name] = incident.count;
       if (!is_first && incident.count > counts[incident.name]) {
         report(place.second, incident, incident.count - counts[incident.name]);
@@ -284,14 +285,15 @@ void EventWatch::check_incidents(StatusUpdate& update) {
   }
 }
 
-void EventWatch::report(state::ServiceId service, const verb::Incident& incident, uint64_t grown) {
+void EventDetector::report(state::ServiceId service, const verb::IncidentCount& incident,
+                           uint64_t grown) {
   const verb::IncidentText& text = info_of(service).incident_text;
   const std::string& name = incident.name;
   std::string title(grown == 1 ? text.one : text.many);
   replace(title, "{count}", std::to_string(grown));
   replace(title, "{name}", is_plain_text(name) ? name : percent_encode(name));
-  Event& event = add(text.is_failure ? Weight::kFailure : Weight::kWarning, std::string(text.kind),
-                     std::move(title), incident.detail);
+  Event& event = add(text.is_failure ? Severity::kFailure : Severity::kWarning,
+                     std::string(text.kind), std::move(title), incident.detail);
   event.service = service;
   event.name = name;
 }

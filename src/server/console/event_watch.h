@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// EventWatch: detects events by comparing the cluster's current status with its status a second
+// EventDetector: detects events by comparing the cluster's current status with its status a second
 // ago.
 //
 // Only one node records each event. A group's leader records the events of that group. The meta
@@ -24,7 +24,7 @@
 
 namespace quorate::server {
 
-class EventWatch {
+class EventDetector {
  public:
   // A Place identifies the state machine of one service in one group.
   using Place = std::pair<GroupId, state::ServiceId>;
@@ -37,7 +37,7 @@ class EventWatch {
     const Totals& incidents;                 // only for groups that this node leads
     // Lists the incidents, such as deadlocks, of one service in one group. This is expensive, so it
     // is called only when `incidents` shows that the list has changed.
-    UniqueFunction<std::vector<verb::Incident>(Place)> list_incidents;
+    UniqueFunction<std::vector<verb::IncidentCount>(Place)> list_incidents;
     Instant now;
   };
 
@@ -53,7 +53,7 @@ class EventWatch {
     Instant behind_since = Instant::never();
     bool is_behind = false;  // as of the previous update()
   };
-  struct Led {
+  struct LedGroupTotals {
     uint64_t total = 0;                        // when the incidents were last listed
     std::map<std::string, uint64_t> counts{};  // incidents so far, by object name
     Instant quiet_until;
@@ -65,8 +65,8 @@ class EventWatch {
   void check_liveness(const http::NodeStatus& now, Node& node, const StatusUpdate& update);
   void check_lag(const http::NodeStatus& now, Node& node, const StatusUpdate& update);
   void check_incidents(StatusUpdate& update);
-  void report(state::ServiceId service, const verb::Incident& incident, uint64_t grown);
-  Event& add(Event::Weight weight, std::string kind, std::string title, std::string detail = "");
+  void report(state::ServiceId service, const verb::IncidentCount& incident, uint64_t grown);
+  Event& add(Event::Severity weight, std::string kind, std::string title, std::string detail = "");
 
   Instant begun_ = Instant::never();
   std::map<GroupId, NodeId> leaders_;
@@ -74,7 +74,7 @@ class EventWatch {
   // set to never(), so that the outage is reported only once.
   std::map<GroupId, Instant> leaderless_;
   std::map<NodeId, Node> nodes_;
-  std::map<Place, Led> led_;
+  std::map<Place, LedGroupTotals> led_;
   std::vector<Event> events_;  // found by the current update()
 };
 

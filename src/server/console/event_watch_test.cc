@@ -39,7 +39,7 @@ class EventWatchTest : public ::testing::Test {
         {.status = status_,
          .lags = lags_,
          .incidents = totals_,
-         .list_incidents = [this](EventWatch::Place place) { return incidents_[place.second]; },
+         .list_incidents = [this](EventDetector::Place place) { return incidents_[place.second]; },
          .now = now_});
     std::vector<std::string> lines;
     for (const Event& event : events) {
@@ -54,17 +54,17 @@ class EventWatchTest : public ::testing::Test {
     }
   }
 
-  void set(ServiceId service, uint64_t total, std::vector<verb::Incident> incidents) {
+  void set(ServiceId service, uint64_t total, std::vector<verb::IncidentCount> incidents) {
     totals_[{GroupId(1), service}] = total;
     incidents_[service] = std::move(incidents);
   }
 
   using Lines = std::vector<std::string>;
-  EventWatch watch_;
+  EventDetector watch_;
   http::ClusterStatus status_;
   std::map<NodeId, Duration> lags_;
-  EventWatch::Totals totals_;  // of group 1
-  std::map<state::ServiceId, std::vector<verb::Incident>> incidents_;
+  EventDetector::Totals totals_;  // of group 1
+  std::map<state::ServiceId, std::vector<verb::IncidentCount>> incidents_;
   Instant now_ = Instant() + Duration::seconds(100);
 };
 

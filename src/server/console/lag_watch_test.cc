@@ -9,7 +9,7 @@ namespace {
 Instant at(int64_t seconds) { return Instant() + Duration::seconds(seconds); }
 
 TEST(lag_watch, a_follower_that_lacks_only_the_newest_entries_is_not_lagging) {
-  LagWatch watch;
+  LagMonitor watch;
   for (int64_t second = 1; second < 5; ++second) {
     watch.begin(at(second));
     watch.observe(GroupId(1), NodeId(2), Index(100 * second - 1), Index(100 * second));
@@ -18,7 +18,7 @@ TEST(lag_watch, a_follower_that_lacks_only_the_newest_entries_is_not_lagging) {
 }
 
 TEST(lag_watch, a_follower_lags_until_it_has_the_entries_that_it_lacked) {
-  LagWatch watch;
+  LagMonitor watch;
   const auto observe = [&](int64_t second, uint64_t match, uint64_t last) {
     watch.begin(at(second));
     watch.observe(GroupId(1), NodeId(2), Index(match), Index(last));
@@ -34,7 +34,7 @@ TEST(lag_watch, a_follower_lags_until_it_has_the_entries_that_it_lacked) {
 }
 
 TEST(lag_watch, a_follower_that_is_no_longer_observed_is_forgotten) {
-  LagWatch watch;
+  LagMonitor watch;
   watch.begin(at(1));
   watch.observe(GroupId(1), NodeId(2), Index(1), Index(9));
   watch.begin(at(2));

@@ -20,7 +20,7 @@ constexpr ptrdiff_t kStreamsPerUserMax = 128;
 constexpr int64_t kCheckSeconds = 10;
 
 bool may_see(const Event& event, const Caller* caller) {
-  const Caller::Place place = {static_cast<uint8_t>(event.service)};
+  const Caller::AccessScope place = {static_cast<uint8_t>(event.service)};
   return caller == nullptr || event.service == state::ServiceId::kNode ||
          (event.name.empty() ? caller->may_range(rights::kRead, place, "", "")
                              : caller->may(rights::kRead, place, event.name));
@@ -53,7 +53,7 @@ void write_events(const Events& events, const Caller* caller, size_t limit,
   json.end_array();
 }
 
-void write_values(const Values& values, http::JsonWriter& json) {
+void write_values(const ConsoleValues& values, http::JsonWriter& json) {
   json.key("values").begin_object();
   for (const auto& [path, value] : values) {
     json.key(path).raw(value);
@@ -62,13 +62,13 @@ void write_values(const Values& values, http::JsonWriter& json) {
 }
 
 constexpr http::Parameter kLiveParameters[] = {
-    {"after", http::In::kQuery, "integer",
+    {"after", http::ParameterIn::kQuery, "integer",
      "Omit the history up to this Unix time in seconds. Alternative: the header Last-Event-ID."}};
 constexpr http::Parameter kEventsParameters[] = {
-    {"limit", http::In::kQuery, "integer",
+    {"limit", http::ParameterIn::kQuery, "integer",
      "Maximum number of events in the response. Default: 100."}};
 
-constexpr http::RouteText kLiveText = {
+constexpr http::RouteDoc kLiveText = {
     .method = http::Method::kGet,
     .pattern = "/cluster/live",
     .group = "Cluster",
@@ -78,7 +78,7 @@ constexpr http::RouteText kLiveText = {
     .parameters = kLiveParameters,
     .answer_example = "event: changes",
     .streams = true};
-constexpr http::RouteText kEventsText = {
+constexpr http::RouteDoc kEventsText = {
     .method = http::Method::kGet,
     .pattern = "/cluster/events",
     .group = "Cluster",
@@ -92,7 +92,7 @@ constexpr http::RouteText kEventsText = {
 
 }  // namespace
 
-void Live::bind(http::Router& router) {
+void LiveFeed::bind(http::Router& router) {
   router.add(kLiveText, [this](const http::Request& request, const http::Responder& responder) {
     if (const Status status = open(request, responder); !status.ok()) {
       responder.fail(status);
@@ -105,7 +105,7 @@ void Live::bind(http::Router& router) {
   });
 }
 
-Status Live::open(const http::Request& request, http::Responder responder) {
+Status LiveFeed::open(const http::Request& request, http::Responder responder) {
   RETURN_IF_ERROR(http::check_query(request, kLiveText.parameters));
   const std::string_view text = http::argument(request, "after", "Last-Event-ID").value_or("0");
   const Result<uint64_t> after = http::parse_number(text, "after");
@@ -132,12 +132,12 @@ Status Live::open(const http::Request& request, http::Responder responder) {
   return Status::success();
 }
 
-std::string Live::snapshot(const Caller* caller, int64_t after) const {
+std::string LiveFeed::snapshot(const Caller* caller, int64_t after) const {
   std::string text;
   http::JsonWriter json(text);
   json.begin_object().field("node", board_.node.value()).field("cluster", board_.cluster);
   json.field("second", board_.second).key("services").begin_array();
-  History::Names names = {{state::ServiceId::kNode, "all"}};
+  TrafficHistory::Names names = {{state::ServiceId::kNode, "all"}};
   for (const verb::ServiceInfo& service : all_services()) {
     names.emplace_back(service.id, console_name(service.id));
     json.text(names.back().second);
@@ -151,8 +151,8 @@ std::string Live::snapshot(const Caller* caller, int64_t after) const {
   return text;
 }
 
-void Live::publish(const Values& changes, const std::vector<std::string>& gone,
-                   const std::vector<Event>& new_events) {
+void LiveFeed::publish(const ConsoleValues& changes, const std::vector<std::string>& gone,
+                       const std::vector<Event>& new_events) {
   if (streams_.empty()) {
     return;
   }
@@ -185,7 +185,7 @@ void Live::publish(const Values& changes, const std::vector<std::string>& gone,
   });
 }
 
-Status Live::list(const http::Request& request, const http::Responder& responder) const {
+Status LiveFeed::list(const http::Request& request, const http::Responder& responder) const {
   RETURN_IF_ERROR(http::check_query(request, kEventsText.parameters));
   const Result<uint64_t> limit =
       http::parse_number(request.query_value("limit").value_or("100"), "limit");

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Live: serves GET /cluster/live, the event stream of the web console, and GET /cluster/events.
+// LiveFeed: serves GET /cluster/live, the event stream of the web console, and GET /cluster/events.
 //
 // A stream begins with a snapshot of all values, the history and the recent events. Then it sends
 // one message per second, with the changed values and new events. Events about a named object, such
@@ -18,26 +18,27 @@
 
 namespace quorate::server {
 
-class Live {
+class LiveFeed {
  public:
-  // Board has the data that is streamed to the web console. It must outlive the Live object.
-  struct Board {
+  // FeedSource has the data that is streamed to the web console. It must outlive the LiveFeed
+  // object.
+  struct FeedSource {
     NodeId node;
     std::string cluster;
     int64_t second = 0;  // the Unix time of this data
-    Values values;
-    History history;
+    ConsoleValues values;
+    TrafficHistory history;
     EventLog events;
   };
-  explicit Live(const Board& board) : board_(board) {}
+  explicit LiveFeed(const FeedSource& board) : board_(board) {}
 
   [[nodiscard]] bool is_watched() const { return !streams_.empty(); }
   // Adds GET /cluster/live and GET /cluster/events to `router`.
   void bind(http::Router& router);
-  // Sends an update to all open streams. Call this after the published data (Board) has changed.
-  // `changes` has the new and changed values, and `gone` the paths of the values that no longer
-  // exist.
-  void publish(const Values& changes, const std::vector<std::string>& gone,
+  // Sends an update to all open streams. Call this after the published data (FeedSource) has
+  // changed. `changes` has the new and changed values, and `gone` the paths of the values that no
+  // longer exist.
+  void publish(const ConsoleValues& changes, const std::vector<std::string>& gone,
                const std::vector<Event>& new_events);
 
  private:
@@ -51,7 +52,7 @@ class Live {
   [[nodiscard]] Status list(const http::Request& request, const http::Responder& responder) const;
   [[nodiscard]] std::string snapshot(const Caller* caller, int64_t after) const;
 
-  const Board& board_;
+  const FeedSource& board_;
   std::vector<Stream> streams_;
 };
 

@@ -79,7 +79,7 @@ void decode_lag(Reader& reader, LagSample& lag) {
 
 }  // namespace
 
-std::string encode(const SampleQuestion& question) {
+std::string encode(const SampleRequest& question) {
   std::string bytes;
   Writer writer(bytes);
   writer.u8(kAsksForSample);
@@ -88,10 +88,10 @@ std::string encode(const SampleQuestion& question) {
   return bytes;
 }
 
-Result<SampleQuestion> decode_question(std::string_view bytes) {
+Result<SampleRequest> decode_question(std::string_view bytes) {
   Reader reader(bytes);
   const bool is_kind = reader.u8() == kAsksForSample;
-  SampleQuestion question;
+  SampleRequest question;
   question.started = reader.stamp();
   question.known = reader.varint();
   if (!is_kind || !reader.done()) {

@@ -72,13 +72,13 @@ inline constexpr uint8_t kAsksForInterrupt = 12;
 inline constexpr uint8_t kAsksForSkipVote = 13;  // server/skip_votes.h
 // The value 4 is taken by kAsksForCache (server/node_caches.h).
 
-struct SampleQuestion {
+struct SampleRequest {
   Stamp started;       // the asked node's start time, since event numbers restart with it
   uint64_t known = 0;  // the last event number already received
 };
 
-[[nodiscard]] std::string encode(const SampleQuestion& question);
-[[nodiscard]] Result<SampleQuestion> decode_question(std::string_view bytes);
+[[nodiscard]] std::string encode(const SampleRequest& question);
+[[nodiscard]] Result<SampleRequest> decode_question(std::string_view bytes);
 [[nodiscard]] std::string encode(const NodeSample& sample);
 [[nodiscard]] Result<NodeSample> decode_sample(std::string_view bytes);
 

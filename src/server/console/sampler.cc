@@ -35,14 +35,14 @@ std::string_view label_of(std::string_view labels, std::string_view name) {
   return rest.substr(0, rest.find('"'));
 }
 
-struct Total {
+struct RequestTotals {
   uint64_t requests = 0;
   Histogram latency;
 };
 
 }  // namespace
 
-std::optional<Traffic> traffic_of_command(std::string_view command) {
+std::optional<TrafficClass> traffic_of_command(std::string_view command) {
   const std::string_view first = command.substr(0, command.find('|'));
   if (command.empty() || std::find(std::begin(kOwnCommands), std::end(kOwnCommands), first) !=
                              std::end(kOwnCommands)) {
@@ -57,16 +57,16 @@ std::optional<Traffic> traffic_of_command(std::string_view command) {
     // Blocking commands are left out of the latency metrics, so check whether this command's verb
     // may block. Verbs are matched by prefix, so that lock.acquiremany matches "acquire". lock.call
     // can run any verb, so it counts as blocking if any verb does.
-    return Traffic{service.id, std::any_of(verbs.begin(), verbs.end(), [&](const auto& verb) {
-                     return (verb.may_wait || verb.verb.waits) &&
-                            (word == "call" || word.starts_with(verb::word_of(verb.verb)));
-                   })};
+    return TrafficClass{service.id, std::any_of(verbs.begin(), verbs.end(), [&](const auto& verb) {
+                          return (verb.may_wait || verb.verb.waits) &&
+                                 (word == "call" || word.starts_with(verb::word_of(verb.verb)));
+                        })};
   }
   const redis::Command* const known = redis::find_command(first);
-  return Traffic{ServiceId::kKv, known != nullptr && (known->flags & redis::kBlocking) != 0};
+  return TrafficClass{ServiceId::kKv, known != nullptr && (known->flags & redis::kBlocking) != 0};
 }
 
-Meter::Routes Meter::routes_of(const http::Router& router) {
+TrafficMeter::Routes TrafficMeter::routes_of(const http::Router& router) {
   Routes routes;
   for (const http::Router::Route& route : router.routes()) {
     for (const verb::ServiceInfo& service : all_services()) {
@@ -79,7 +79,7 @@ Meter::Routes Meter::routes_of(const http::Router& router) {
   return routes;
 }
 
-std::optional<Traffic> Meter::traffic_of(const Metrics::Series& series) const {
+std::optional<TrafficClass> TrafficMeter::traffic_of(const Metrics::Series& series) const {
   if (series.name != kHttpSeconds) {
     return traffic_of_command(label_of(series.labels, "command"));
   }
@@ -104,21 +104,21 @@ Histogram RecentHistogram::recent() const {
   return totals_.back().since(totals_.front());
 }
 
-std::vector<ServiceSample> Meter::collect(Instant now) {
+std::vector<ServiceSample> TrafficMeter::collect(Instant now) {
   if (routes_.empty()) {
     routes_ = routes_of(router_);  // all routes exist once the node serves
   }
-  std::map<ServiceId, Total> totals;
+  std::map<ServiceId, RequestTotals> totals;
   metrics_.each([&](const Metrics::Series& series) {
     const bool is_count = series.name == "quorate_resp_commands_total";
     if (!is_count && series.name != kHttpSeconds && series.name != "quorate_resp_command_seconds") {
       return;
     }
-    const std::optional<Traffic> traffic = traffic_of(series);
+    const std::optional<TrafficClass> traffic = traffic_of(series);
     if (!traffic) {
       return;
     }
-    Total& total = totals[traffic->service];
+    RequestTotals& total = totals[traffic->service];
     if (is_count) {
       total.requests += series.counter->value();
     } else if (series.name == kHttpSeconds) {
@@ -175,7 +175,7 @@ std::vector<std::string> overload_warnings(const node::Node& node,
   return warnings;
 }
 
-Sampler::Sampler(const Parts& parts)
+Sampler::Sampler(const Dependencies& parts)
     : parts_(parts), started_(parts.clock.wall()), meter_(parts.metrics, parts.router) {
   sample_.node = parts.node.id();
 }

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Sampler: collects this node's metrics for the web console (a NodeSample) once a second. Meter
-// supplies request rates and latencies, and LagWatch the replication lag.
+// Sampler: collects this node's metrics for the web console (a NodeSample) once a second.
+// TrafficMeter supplies request rates and latencies, and LagMonitor the replication lag.
 #pragma once
 
 #include <algorithm>
@@ -27,14 +27,14 @@
 
 namespace quorate::server {
 
-// Traffic says how a command or HTTP route is counted. Requests that concern the server itself,
-// such as PING, have no Traffic and are not counted.
-struct Traffic {
+// TrafficClass says how a command or HTTP route is counted. Requests that concern the server
+// itself, such as PING, have no TrafficClass and are not counted.
+struct TrafficClass {
   state::ServiceId service = {};
   // True for a blocking request, whose duration says nothing about the server's latency.
   bool waits = false;
 };
-[[nodiscard]] std::optional<Traffic> traffic_of_command(std::string_view command);
+[[nodiscard]] std::optional<TrafficClass> traffic_of_command(std::string_view command);
 
 // RecentHistogram turns a cumulative histogram into one that covers only the last ten seconds.
 class RecentHistogram {
@@ -48,11 +48,12 @@ class RecentHistogram {
   std::deque<Histogram> totals_;
 };
 
-// Meter derives the request rate and latency of each service from the frontends' metrics.
-class Meter {
+// TrafficMeter derives the request rate and latency of each service from the frontends' metrics.
+class TrafficMeter {
  public:
-  // `metrics` and `router` must outlive the Meter.
-  Meter(const Metrics& metrics, const http::Router& router) : metrics_(metrics), router_(router) {}
+  // `metrics` and `router` must outlive the TrafficMeter.
+  TrafficMeter(const Metrics& metrics, const http::Router& router)
+      : metrics_(metrics), router_(router) {}
 
   // Must be called once a second. Returns requests and latency of each service.
   [[nodiscard]] std::vector<ServiceSample> collect(Instant now);
@@ -65,9 +66,9 @@ class Meter {
 
   // Says how each HTTP route is counted. The key is the `route` label of the HTTP metrics: the
   // method and the path pattern.
-  using Routes = std::map<std::string, Traffic, std::less<>>;
+  using Routes = std::map<std::string, TrafficClass, std::less<>>;
   [[nodiscard]] static Routes routes_of(const http::Router& router);
-  [[nodiscard]] std::optional<Traffic> traffic_of(const Metrics::Series& series) const;
+  [[nodiscard]] std::optional<TrafficClass> traffic_of(const Metrics::Series& series) const;
 
   const Metrics& metrics_;
   const http::Router& router_;
@@ -76,10 +77,10 @@ class Meter {
   Instant sampled_at_;
 };
 
-// LagWatch: measures replication lag, as the time for which a follower has lacked an entry that its
-// leader has. Each poll calls begin(), and then observe() for every follower.
+// LagMonitor: measures replication lag, as the time for which a follower has lacked an entry that
+// its leader has. Each poll calls begin(), and then observe() for every follower.
 
-class LagWatch {
+class LagMonitor {
  public:
   void begin(Instant now) {
     before_ = std::exchange(marks_, {});
@@ -92,7 +93,7 @@ class LagWatch {
     }
     const auto at = before_.find({group, follower});
     const bool still = at != before_.end() && match < at->second.index;
-    const Mark mark = still ? at->second : Mark{last, now_};
+    const IndexSample mark = still ? at->second : IndexSample{last, now_};
     marks_.emplace(std::pair(group, follower), mark);
     worst_ = std::max(worst_, now_ - mark.since);
   }
@@ -109,11 +110,11 @@ class LagWatch {
   }
 
  private:
-  struct Mark {
+  struct IndexSample {
     Index index;  // the follower has lacked this entry since `since`
     Instant since;
   };
-  using Marks = std::map<std::pair<GroupId, NodeId>, Mark>;
+  using Marks = std::map<std::pair<GroupId, NodeId>, IndexSample>;
 
   Marks before_;
   Marks marks_;
@@ -129,36 +130,36 @@ class LagWatch {
 class Sampler {
  public:
   // All parts must outlive the Sampler.
-  struct Parts {
+  struct Dependencies {
     const env::Clock& clock;
     const os::Disk& disk;
     node::Node& node;
-    const LagWatch& lag;
+    const LagMonitor& lag;
     const LongCommands& long_commands;
     const Metrics& metrics;
     const http::Router& router;
     std::string_view version;
   };
-  explicit Sampler(const Parts& parts);
+  explicit Sampler(const Dependencies& parts);
 
   // Takes a new sample. NodeSample::events is left for the Console to fill in.
   void collect();
   [[nodiscard]] const NodeSample& sample() const { return sample_; }
-  [[nodiscard]] const EventWatch::Totals& incidents() const { return incidents_; }
+  [[nodiscard]] const EventDetector::Totals& incidents() const { return incidents_; }
 
  private:
   void sample_process();
   void sample_services();
   void sample_lags();
 
-  Parts parts_;
+  Dependencies parts_;
   const Stamp started_;
-  Meter meter_;
+  TrafficMeter meter_;
   RecentHistogram syncs_;
   Duration cpu_;  // CPU time used at the last sample
   Instant sampled_at_;
   NodeSample sample_;
-  EventWatch::Totals incidents_;  // only for groups that this node leads
+  EventDetector::Totals incidents_;  // only for groups that this node leads
 };
 
 }  // namespace quorate::server

@@ -63,7 +63,7 @@ LedGroups inspect_led_groups(node::Node& node) {
   return led;
 }
 
-std::vector<verb::Incident> list_incidents(node::Node& node, EventWatch::Place at) {
+std::vector<verb::IncidentCount> list_incidents(node::Node& node, EventDetector::Place at) {
   const auto& [group, id] = at;
   const state::LocalRead here = node.peek(group, id);
   if (here.machine == nullptr) {

@@ -21,9 +21,10 @@ namespace quorate::server {
 struct LedGroups {
   using Counts = std::vector<std::pair<std::string, uint64_t>>;
   std::map<state::ServiceId, Counts> counts;  // includes counts that are zero
-  EventWatch::Totals incidents;
+  EventDetector::Totals incidents;
 };
 [[nodiscard]] LedGroups inspect_led_groups(node::Node& node);
-[[nodiscard]] std::vector<verb::Incident> list_incidents(node::Node& node, EventWatch::Place at);
+[[nodiscard]] std::vector<verb::IncidentCount> list_incidents(node::Node& node,
+                                                              EventDetector::Place at);
 
 }  // namespace quorate::server

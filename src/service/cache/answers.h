@@ -27,7 +27,8 @@ inline constexpr size_t kBackingKinds = 3;
 
 namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 2> kNamesOf<coherence::Eviction> = {"s3-fifo", "lru"};
+inline constexpr std::array<std::string_view, 2> kNamesOf<coherence::EvictionPolicy> = {"s3-fifo",
+                                                                                        "lru"};
 template <>
 inline constexpr std::array<std::string_view, service::cache::kBackingKinds>
     kNamesOf<service::cache::BackingKind> = {"keyspace", "none", "redis"};
@@ -36,7 +37,7 @@ inline constexpr std::array<std::string_view, service::cache::kBackingKinds>
 namespace quorate::service::cache {
 
 // Identifies one attempt to load a value. Each attempt for a key has a different number.
-using LoadNumber = Strong<struct LoadTag, uint64_t>;
+using LoadNumber = StrongInteger<struct LoadTag, uint64_t>;
 
 inline constexpr const char* kLoadAgain =
     "the key has changed since load, or the lease has expired: load again";
@@ -90,61 +91,61 @@ struct Entries {
   bool operator==(const Entries&) const = default;
 };
 
-struct Written {
+struct PutResult {
   uint64_t version = 0;
   static void fields(auto& self, auto& io) { io("version", self.version); }
-  bool operator==(const Written&) const = default;
+  bool operator==(const PutResult&) const = default;
 };
 
 // The response to Load. If `found` is set, `value` is the cached value. If `load` is set, the
 // caller must fetch the value itself. If neither is set, another client is fetching the value.
-struct Loaded {
+struct LoadResult {
   bool found = false;
   std::string_view value = {};
   uint64_t version = 0;
-  LoadNumber load = {};  // the number that the caller must pass to Store with the value
+  LoadNumber load = {};  // the number that the caller must pass to CompleteLoad with the value
   static void fields(auto& self, auto& io) {
     io("found", self.found);
     io("value", self.value);
     io("version", self.version);
     io("load", self.load, kShownIfSet);
   }
-  bool operator==(const Loaded&) const = default;
+  bool operator==(const LoadResult&) const = default;
 };
 
-struct Swapped {
+struct CasResult {
   bool swapped = false;
   uint64_t version = 0;  // the version of the new value; 0 if nothing was written
   static void fields(auto& self, auto& io) {
     io("swapped", self.swapped);
     io("version", self.version);
   }
-  bool operator==(const Swapped&) const = default;
+  bool operator==(const CasResult&) const = default;
 };
 
 // The results are in the order of the request.
-struct SwappedMany {
-  std::vector<Swapped> results = {};
+struct CasManyResult {
+  std::vector<CasResult> results = {};
   static void fields(auto& self, auto& io) { io("results", self.results); }
-  bool operator==(const SwappedMany&) const = default;
+  bool operator==(const CasManyResult&) const = default;
 };
 
-struct Counted {
+struct CountResult {
   uint64_t count = 0;
   static void fields(auto& self, auto& io) { io("count", self.count); }
-  bool operator==(const Counted&) const = default;
+  bool operator==(const CountResult&) const = default;
 };
 
-struct Configured {
+struct ConfigureResult {
   bool created = false;
   static void fields(auto& self, auto& io) { io("created", self.created); }
-  bool operator==(const Configured&) const = default;
+  bool operator==(const ConfigureResult&) const = default;
 };
 
-struct Removed {
+struct RemoveResult {
   bool removed = true;
   static void fields(auto& self, auto& io) { io("removed", self.removed); }
-  bool operator==(const Removed&) const = default;
+  bool operator==(const RemoveResult&) const = default;
 };
 
 // The cache statistics of a region, for one node or summed over all nodes.
@@ -183,7 +184,7 @@ struct RegionSettings {
   std::string_view region = {};
   uint64_t entries_max = 0;
   uint64_t bytes_max = 0;
-  coherence::Eviction eviction = coherence::Eviction::kS3Fifo;
+  coherence::EvictionPolicy eviction = coherence::EvictionPolicy::kS3Fifo;
   Duration ttl = {};
   BackingKind backing = BackingKind::kKeyspace;
   std::string_view redis = {};  // the URL of the Redis server, including its password
@@ -214,7 +215,7 @@ struct SettingsPage {
 struct RegionInfo {
   uint64_t entries_max = 0;  // per node
   uint64_t bytes_max = 0;
-  coherence::Eviction eviction = coherence::Eviction::kS3Fifo;
+  coherence::EvictionPolicy eviction = coherence::EvictionPolicy::kS3Fifo;
   Duration ttl = {};
   BackingKind backing = BackingKind::kKeyspace;
   std::string_view redis = {};  // host, port and number of the database

@@ -24,7 +24,7 @@ Fence fence_for(uint64_t number) {
 
 }  // namespace
 
-void KeyspaceBacking::load(const Access& access, Loaded done) {
+void KeyspaceBacking::load(const StoreRequest& access, Loaded done) {
   const Fence fence = fence_for(access.number);
   const std::pair part(access.region.keyspace, access.group);
   if (raised_[part] >= fence.token.value()) {
@@ -39,7 +39,8 @@ void KeyspaceBacking::load(const Access& access, Loaded done) {
                          .condition = {kv::Condition::Kind::kVersion, UINT64_MAX}},
               {.fence = fence, .routing = access.region.routing()},
               [this, part, key = std::string(access.key), token = fence.token.value(),
-               done = std::move(done)](const Result<kv::Removed>& removed, const Origin&) mutable {
+               done = std::move(done)](const Result<kv::DeleteResult>& removed,
+                                       const AnswerOrigin&) mutable {
                 const bool is_answer = removed.ok() || removed.status().code() == Code::kNotFound ||
                                        removed.status().code() == Code::kPreconditionFailed;
                 if (!is_answer) {
@@ -53,7 +54,8 @@ void KeyspaceBacking::load(const Access& access, Loaded done) {
 
 void KeyspaceBacking::read(kv::KeyspaceId keyspace, std::string_view key, Loaded done) {
   keys_.get({keyspace, key}, {},
-            [this, done = std::move(done)](const Result<kv::Found>& found, const Origin&) mutable {
+            [this, done = std::move(done)](const Result<kv::GetResult>& found,
+                                           const AnswerOrigin&) mutable {
               if (!found.ok()) {
                 done(found.status().code() == Code::kNotFound ? Status() : found.status(), {});
                 return;
@@ -67,28 +69,29 @@ void KeyspaceBacking::read(kv::KeyspaceId keyspace, std::string_view key, Loaded
             });
 }
 
-void KeyspaceBacking::save(const Access& access, const Value& value, Saved done) {
+void KeyspaceBacking::save(const StoreRequest& access, const Value& value, Saved done) {
   const kv::WriteOptions options{
       .fence = fence_for(access.number), .routing = access.region.routing(), .is_internal = true};
   if (!value.found) {
-    keys_.write(
-        kv::Delete{.keyspace = access.region.keyspace, .key = access.key}, options,
-        [done = std::move(done)](const Result<kv::Removed>& removed, const Origin&) mutable {
-          const bool is_gone = removed.ok() || removed.status().code() == Code::kNotFound;
-          done(is_gone ? Status() : removed.status(), removed.ok() && removed->count != 0);
-        });
+    keys_.write(kv::Delete{.keyspace = access.region.keyspace, .key = access.key}, options,
+                [done = std::move(done)](const Result<kv::DeleteResult>& removed,
+                                         const AnswerOrigin&) mutable {
+                  const bool is_gone = removed.ok() || removed.status().code() == Code::kNotFound;
+                  done(is_gone ? Status() : removed.status(), removed.ok() && removed->count != 0);
+                });
     return;
   }
-  const kv::Lifetime lifetime =
-      value.left == Duration() ? kv::Lifetime() : kv::Lifetime::lasting(value.left);
-  keys_.write(kv::Put{.keyspace = access.region.keyspace,
-                      .key = access.key,
-                      .value = value.value,
-                      .lifetime = lifetime},
-              options,
-              [done = std::move(done)](const Result<kv::Written>& written, const Origin&) mutable {
-                done(written.status(), false);
-              });
+  const kv::Expiration lifetime =
+      value.left == Duration() ? kv::Expiration() : kv::Expiration::lasting(value.left);
+  keys_.write(
+      kv::Put{.keyspace = access.region.keyspace,
+              .key = access.key,
+              .value = value.value,
+              .lifetime = lifetime},
+      options,
+      [done = std::move(done)](const Result<kv::PutResult>& written, const AnswerOrigin&) mutable {
+        done(written.status(), false);
+      });
 }
 
 }  // namespace quorate::service::cache

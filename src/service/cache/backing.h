@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Backing: the backing store of a cache region whose values are not in the Raft log, but in the
-// memory of their group's leader (their "home").
+// BackingStore: the backing store of a cache region whose values are not in the Raft log, but in
+// the memory of their group's leader (their "home").
 //
 // To load or save a key, a node gets a short lock on it from the leader, with an increasing fencing
 // number. The store rejects a number that is smaller than one it has seen for the same key. So a
@@ -23,10 +23,10 @@
 
 namespace quorate::service::cache {
 
-class Backing {
+class BackingStore {
  public:
   // The arguments of one load() or save(). The string views are valid until that call returns.
-  struct Access {
+  struct StoreRequest {
     const Region& region;
     GroupId group = {};
     std::string_view key = {};
@@ -41,29 +41,29 @@ class Backing {
   // `existed` is true if the key had a value before.
   using Saved = UniqueFunction<void(const Status&, bool existed)>;
 
-  virtual ~Backing() = default;
+  virtual ~BackingStore() = default;
   // Returns an error if the store is known to be unusable, without contacting it.
   [[nodiscard]] virtual Status ready(const Region& region) = 0;
   // load() and save() fail with kPreconditionFailed if the store has already seen a fencing number
   // larger than `access.number`.
-  virtual void load(const Access& access, Loaded done) = 0;
+  virtual void load(const StoreRequest& access, Loaded done) = 0;
   // Removes the stored value if `value.found` is false.
-  virtual void save(const Access& access, const Value& value, Saved done) = 0;
+  virtual void save(const StoreRequest& access, const Value& value, Saved done) = 0;
 };
 
 // KeyspaceBacking: the backing store of a write-back region whose values go to a Quorate keyspace.
 //
 // The keyspace must reject delayed saves from a previous leader of the group. So the leader's Raft
-// term (the upper bits of Access::number) serves as a fencing token. The first load under a new
-// leader sends the new term to the keyspace, which rejects older terms from then on.
+// term (the upper bits of StoreRequest::number) serves as a fencing token. The first load under a
+// new leader sends the new term to the keyspace, which rejects older terms from then on.
 
-class KeyspaceBacking final : public Backing {
+class KeyspaceBacking final : public BackingStore {
  public:
   KeyspaceBacking(kv::Api& keys, const Regions& regions) : keys_(keys), regions_(regions) {}
 
   [[nodiscard]] Status ready(const Region&) override { return Status::success(); }
-  void load(const Access& access, Loaded done) override;
-  void save(const Access& access, const Value& value, Saved done) override;
+  void load(const StoreRequest& access, Loaded done) override;
+  void save(const StoreRequest& access, const Value& value, Saved done) override;
 
  private:
   void read(kv::KeyspaceId keyspace, std::string_view key, Loaded done);

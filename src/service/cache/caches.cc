@@ -17,7 +17,7 @@
 namespace quorate::service::cache {
 namespace {
 
-Routing to_log(kv::KeyspaceId keyspace) { return Region{.keyspace = keyspace}.routing(); }
+RoutingHeader to_log(kv::KeyspaceId keyspace) { return Region{.keyspace = keyspace}.routing(); }
 
 kv::ReadOptions reading(const Region& region, const CallOptions& options) {
   ReadMode mode = options.mode;
@@ -35,12 +35,12 @@ kv::WriteOptions writing(const Region& region, const CallOptions& options) {
           .routing = region.routing()};
 }
 
-kv::Lifetime lifetime_of(Duration ttl, const Region& region) {
+kv::Expiration lifetime_of(Duration ttl, const Region& region) {
   const Duration chosen = ttl == Duration() ? region.settings.ttl : ttl;
   if (chosen == Duration()) {
-    return kv::Lifetime();
+    return kv::Expiration();
   }
-  return kv::Lifetime::lasting(chosen);
+  return kv::Expiration::lasting(chosen);
 }
 
 // The version of a value is the revision of its last write. The key-value store's per-key version
@@ -88,9 +88,9 @@ Status partly_done(const Status& failure) {
 // error) to `done`.
 template <class T>
 auto counting(Caches::Done<Delete> done) {
-  return [done = std::move(done)](const Result<T>& answer, const Origin& origin) mutable {
+  return [done = std::move(done)](const Result<T>& answer, const AnswerOrigin& origin) mutable {
     if (answer.ok()) {
-      done(Counted{answer->count}, origin);
+      done(CountResult{answer->count}, origin);
     } else {
       done(answer.status(), origin);
     }
@@ -117,7 +117,8 @@ Caches::Caches(Proposer& proposer)
 uint64_t Caches::run(const Get& verb, const Region& region, const CallOptions& options,
                      Done<Get> done) {
   keys_.get({region.keyspace, verb.key}, reading(region, options),
-            [done = std::move(done)](const Result<kv::Found>& found, const Origin& origin) mutable {
+            [done = std::move(done)](const Result<kv::GetResult>& found,
+                                     const AnswerOrigin& origin) mutable {
               if (!found.ok()) {
                 return done(found.status(), origin);
               }
@@ -135,7 +136,7 @@ uint64_t Caches::run(const GetMany& verb, const Region& region, const CallOption
                      Done<GetMany> done) {
   keys_.get_many({region.keyspace, verb.keys}, reading(region, options),
                  [kept = OwnedVerb<GetMany>(verb), done = std::move(done)](
-                     const Result<kv::Items>& items, const Origin& origin) mutable {
+                     const Result<kv::GetManyResult>& items, const AnswerOrigin& origin) mutable {
                    if (!items.ok()) {
                      return done(items.status(), origin);
                    }
@@ -150,19 +151,19 @@ uint64_t Caches::run(const GetMany& verb, const Region& region, const CallOption
 
 uint64_t Caches::run(const Put& verb, const Region& region, const CallOptions& options,
                      Done<Put> done) {
-  keys_.write(
-      kv::Put{.keyspace = region.keyspace,
-              .key = verb.key,
-              .value = verb.value,
-              .lifetime = lifetime_of(verb.ttl, region)},
-      writing(region, options),
-      [done = std::move(done)](const Result<kv::Written>& written, const Origin& origin) mutable {
-        if (written.ok()) {
-          done(Written{written->revision.value()}, origin);
-        } else {
-          done(written.status(), origin);
-        }
-      });
+  keys_.write(kv::Put{.keyspace = region.keyspace,
+                      .key = verb.key,
+                      .value = verb.value,
+                      .lifetime = lifetime_of(verb.ttl, region)},
+              writing(region, options),
+              [done = std::move(done)](const Result<kv::PutResult>& written,
+                                       const AnswerOrigin& origin) mutable {
+                if (written.ok()) {
+                  done(PutResult{written->revision.value()}, origin);
+                } else {
+                  done(written.status(), origin);
+                }
+              });
   return 0;
 }
 
@@ -171,24 +172,24 @@ uint64_t Caches::run(const Cas& verb, const Region& region, const CallOptions& o
   using Kind = kv::Condition::Kind;
   const kv::Condition condition{.kind = verb.version == 0 ? Kind::kAbsent : Kind::kModified,
                                 .number = verb.version};
-  keys_.write(
-      kv::Put{.keyspace = region.keyspace,
-              .key = verb.key,
-              .value = verb.value,
-              .lifetime = lifetime_of(verb.ttl, region),
-              .condition = condition},
-      writing(region, options),
-      [done = std::move(done)](const Result<kv::Written>& written, const Origin& origin) mutable {
-        const bool has_changed = written.status().code() == Code::kPreconditionFailed ||
-                                 written.status().code() == Code::kAlreadyExists;
-        if (written.ok()) {
-          done(Swapped{true, written->revision.value()}, origin);
-        } else if (has_changed) {
-          done(Swapped{false, 0}, origin);
-        } else {
-          done(written.status(), origin);
-        }
-      });
+  keys_.write(kv::Put{.keyspace = region.keyspace,
+                      .key = verb.key,
+                      .value = verb.value,
+                      .lifetime = lifetime_of(verb.ttl, region),
+                      .condition = condition},
+              writing(region, options),
+              [done = std::move(done)](const Result<kv::PutResult>& written,
+                                       const AnswerOrigin& origin) mutable {
+                const bool has_changed = written.status().code() == Code::kPreconditionFailed ||
+                                         written.status().code() == Code::kAlreadyExists;
+                if (written.ok()) {
+                  done(CasResult{true, written->revision.value()}, origin);
+                } else if (has_changed) {
+                  done(CasResult{false, 0}, origin);
+                } else {
+                  done(written.status(), origin);
+                }
+              });
   return 0;
 }
 
@@ -197,21 +198,22 @@ uint64_t Caches::run(const Cas& verb, const Region& region, const CallOptions& o
 // call reports an unknown outcome, and the client may retry with its idempotency key.
 uint64_t Caches::run(const CasMany& verb, const Region& region, const CallOptions& options,
                      Done<CasMany> done) {
-  struct All {
-    SwappedMany answer;
+  struct FanOut {
+    CasManyResult answer;
     size_t left;
     Status failure;
     bool is_partly_done;
     Done<CasMany> done;
   };
-  const auto all = std::make_shared<All>(All{{}, verb.items.size(), {}, false, std::move(done)});
+  const auto all =
+      std::make_shared<FanOut>(FanOut{{}, verb.items.size(), {}, false, std::move(done)});
   all->answer.results.resize(verb.items.size());
   for (size_t at = 0; at < verb.items.size(); ++at) {
     const CasMany::Item& item = verb.items[at];
     CallOptions each = options;
     each.key = key_of_item(options.key, at);
     serve(Cas{verb.region, item.key, item.value, item.version, item.ttl}, region, each,
-          Done<Cas>([all, at](const Result<Swapped>& swapped, const Origin& origin) {
+          Done<Cas>([all, at](const Result<CasResult>& swapped, const AnswerOrigin& origin) {
             if (swapped.ok()) {
               all->answer.results[at] = *swapped;
             } else {
@@ -240,7 +242,7 @@ uint64_t Caches::run(const PutMany& verb, const Region& region, const CallOption
   for (const PutMany::Item& item : verb.items) {
     many.items.push_back({item.key, item.value, lifetime_of(item.ttl, region)});
   }
-  keys_.put_many(many, writing(region, options), counting<kv::Stored>(std::move(done)));
+  keys_.put_many(many, writing(region, options), counting<kv::PutManyResult>(std::move(done)));
   return 0;
 }
 
@@ -248,23 +250,23 @@ uint64_t Caches::run(const Delete& verb, const Region& region, const CallOptions
                      Done<Delete> done) {
   if (verb.keys.size() == 1) {
     keys_.write(kv::Delete{.keyspace = region.keyspace, .key = verb.keys.front()},
-                writing(region, options), counting<kv::Removed>(std::move(done)));
+                writing(region, options), counting<kv::DeleteResult>(std::move(done)));
     return 0;
   }
   keys_.delete_many({region.keyspace, verb.keys}, writing(region, options),
-                    counting<kv::Removed>(std::move(done)));
+                    counting<kv::DeleteResult>(std::move(done)));
   return 0;
 }
 
 // ---- get or load --------------------------------------------------------------------------------
 
-struct Caches::Loading {
+struct Caches::PendingLoad {
   OwnedVerb<Load> verb;
   Duration timeout;
   std::unique_ptr<Caller> caller;  // null: no access control
   Done<Load> done;
   std::optional<kv::KeyspaceId> keyspace = {};  // not set until the region is found
-  HomeRegions::PlaceRef place = {};             // null if the value is in the log
+  HomeRegions::KeyLocationRef place = {};       // null if the value is in the log
 };
 
 // A Load reads a key; after a miss, one client is told to load the value while the others wait.
@@ -272,37 +274,38 @@ struct Caches::Loading {
 // looked up later, in the first load attempt, because that lookup is asynchronous.
 uint64_t Caches::load(const Load& verb, const CallOptions& options, Done<Load> done) {
   if (waiters_.is_full()) {
-    done(Result<Loaded>(
+    done(Result<LoadResult>(
              Status(Code::kResourceExhausted, "too many clients are waiting at this node")),
-         Origin{});
+         AnswerOrigin{});
     return 0;
   }
-  const auto loading = std::make_shared<Loading>(
-      Loading{OwnedVerb<Load>(verb), options.timeout,
-              options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller),
-              std::move(done)});
+  const auto loading = std::make_shared<PendingLoad>(
+      PendingLoad{OwnedVerb<Load>(verb), options.timeout,
+                  options.caller == nullptr ? nullptr : std::make_unique<Caller>(*options.caller),
+                  std::move(done)});
   // A client that waits for another client to load the value must poll, because this node is not
   // notified. `group` is only set because waiters_.add() requires it.
-  return waiters_.add({.group = keys_.group_of(verb.key),
-                       .subject = std::string(verb.key),
-                       .until = options.until,
-                       .attempt = [this, loading](uint64_t id) { try_load(id, loading); },
-                       .expire = [loading] { loading->done(Result<Loaded>(Loaded()), Origin{}); }});
+  return waiters_.add(
+      {.group = keys_.group_of(verb.key),
+       .subject = std::string(verb.key),
+       .until = options.until,
+       .attempt = [this, loading](uint64_t id) { try_load(id, loading); },
+       .expire = [loading] { loading->done(Result<LoadResult>(LoadResult()), AnswerOrigin{}); }});
 }
 
-void Caches::find_region(uint64_t id, const std::shared_ptr<Loading>& loading) {
+void Caches::find_region(uint64_t id, const std::shared_ptr<PendingLoad>& loading) {
   regions_.find(
       loading->verb->region, [this, id, loading](const Status& found, const Region& region) {
         const std::string_view key = loading->verb->key;
         const bool is_at_home = found.ok() && region.settings.is_at_home();
         Status status;
         if (found.ok()) {
-          status = KeyNeeds::permit(loading->caller.get(), region.keyspace, *loading->verb);
+          status = KeyPermissions::permit(loading->caller.get(), region.keyspace, *loading->verb);
         } else {
           status = found;
         }
         if (!status.ok()) {
-          end_attempt(id, loading, Result<Loaded>(status), Origin{});
+          end_attempt(id, loading, Result<LoadResult>(status), AnswerOrigin{});
           return;
         }
         loading->keyspace = region.keyspace;
@@ -315,7 +318,7 @@ void Caches::find_region(uint64_t id, const std::shared_ptr<Loading>& loading) {
       });
 }
 
-void Caches::try_load(uint64_t id, const std::shared_ptr<Loading>& loading) {
+void Caches::try_load(uint64_t id, const std::shared_ptr<PendingLoad>& loading) {
   if (!loading->keyspace.has_value()) {
     return find_region(id, loading);
   }
@@ -326,97 +329,97 @@ void Caches::try_load(uint64_t id, const std::shared_ptr<Loading>& loading) {
             {.timeout = loading->timeout,
              .caller = loading->caller.get(),
              .routing = to_log(*loading->keyspace)},
-            [this, id, loading, alive = waiters_.alive()](const Result<kv::Found>& found,
-                                                          const Origin& origin) {
+            [this, id, loading, alive = waiters_.alive()](const Result<kv::GetResult>& found,
+                                                          const AnswerOrigin& origin) {
               if (!alive) {
                 return;
               }
               if (found.status().code() == Code::kNotFound) {
                 claim(id, loading);
               } else if (!found.ok()) {
-                end_attempt(id, loading, Result<Loaded>(found.status()), origin);
+                end_attempt(id, loading, Result<LoadResult>(found.status()), origin);
               } else {
                 const Entry entry = entry_of({}, found->item);
-                end_attempt(
-                    id, loading,
-                    Result<Loaded>(Loaded{entry.version != 0, entry.value, entry.version, {}}),
-                    origin);
+                end_attempt(id, loading,
+                            Result<LoadResult>(
+                                LoadResult{entry.version != 0, entry.value, entry.version, {}}),
+                            origin);
               }
             });
 }
 
-void Caches::load_at_home(uint64_t id, const std::shared_ptr<Loading>& loading) {
+void Caches::load_at_home(uint64_t id, const std::shared_ptr<PendingLoad>& loading) {
   using coherence::HomeAnswer;
-  homes_.get(
-      loading->place, [this, id, loading, alive = waiters_.alive()](
-                          const Status& status, const HomeAnswer& found, const Origin& origin) {
-        if (!alive) {
-          return;
-        }
-        const bool has_value = found.state == HomeAnswer::State::kValue;
-        if (!status.ok() || has_value) {
-          if (status.ok()) {
-            end_attempt(id, loading, Loaded{true, found.value, found.number, {}}, origin);
-          } else {
-            end_attempt(id, loading, status, origin);
-          }
-          return;
-        }
-        homes_.claim(loading->place, loading->verb->lease,
-                     [this, id, loading, alive](const Status& claimed, const HomeAnswer& answer,
-                                                const Origin& from) {
-                       if (alive) {
-                         const LoadNumber load(answer.is_done ? answer.number : 0);
-                         if (claimed.ok()) {
-                           end_attempt(id, loading, Loaded{.load = load}, from);
-                         } else {
-                           end_attempt(id, loading, claimed, from);
-                         }
-                       }
-                     });
-      });
+  homes_.get(loading->place, [this, id, loading, alive = waiters_.alive()](
+                                 const Status& status, const HomeAnswer& found,
+                                 const AnswerOrigin& origin) {
+    if (!alive) {
+      return;
+    }
+    const bool has_value = found.state == HomeAnswer::State::kValue;
+    if (!status.ok() || has_value) {
+      if (status.ok()) {
+        end_attempt(id, loading, LoadResult{true, found.value, found.number, {}}, origin);
+      } else {
+        end_attempt(id, loading, status, origin);
+      }
+      return;
+    }
+    homes_.claim(loading->place, loading->verb->lease,
+                 [this, id, loading, alive](const Status& claimed, const HomeAnswer& answer,
+                                            const AnswerOrigin& from) {
+                   if (alive) {
+                     const LoadNumber load(answer.is_done ? answer.number : 0);
+                     if (claimed.ok()) {
+                       end_attempt(id, loading, LoadResult{.load = load}, from);
+                     } else {
+                       end_attempt(id, loading, claimed, from);
+                     }
+                   }
+                 });
+  });
 }
 
 // After a cache miss, only one client should load the value. Clients compete for that right by
 // writing a placeholder (kLoadingMark) if the key is absent. The placeholder expires with the
 // lease.
-void Caches::claim(uint64_t id, const std::shared_ptr<Loading>& loading) {
+void Caches::claim(uint64_t id, const std::shared_ptr<PendingLoad>& loading) {
   keys_.write(kv::Put{.keyspace = *loading->keyspace,
                       .key = loading->verb->key,
                       .value = kLoadingMark,
-                      .lifetime = kv::Lifetime::lasting(loading->verb->lease),
+                      .lifetime = kv::Expiration::lasting(loading->verb->lease),
                       .condition = {.kind = kv::Condition::Kind::kAbsent}},
               {.timeout = loading->timeout,
                .caller = loading->caller.get(),
                .routing = to_log(*loading->keyspace)},
-              [this, id, loading, alive = waiters_.alive()](const Result<kv::Written>& written,
-                                                            const Origin& origin) {
+              [this, id, loading, alive = waiters_.alive()](const Result<kv::PutResult>& written,
+                                                            const AnswerOrigin& origin) {
                 if (!alive) {
                   return;
                 }
                 const bool is_late = written.status().code() == Code::kAlreadyExists;
                 if (written.ok()) {
-                  end_attempt(id, loading, Loaded{.load = LoadNumber(written->revision.value())},
-                              origin);
+                  end_attempt(id, loading,
+                              LoadResult{.load = LoadNumber(written->revision.value())}, origin);
                 } else if (is_late) {
-                  end_attempt(id, loading, Loaded{}, origin);
+                  end_attempt(id, loading, LoadResult{}, origin);
                 } else {
                   end_attempt(id, loading, written.status(), origin);
                 }
               });
 }
 
-void Caches::end_attempt(uint64_t id, const std::shared_ptr<Loading>& loading,
-                         const Result<Loaded>& answer, const Origin& origin) {
+void Caches::end_attempt(uint64_t id, const std::shared_ptr<PendingLoad>& loading,
+                         const Result<LoadResult>& answer, const AnswerOrigin& origin) {
   if (is_misrouted(answer.status()) && loading->keyspace.has_value()) {
     regions_.learn(*std::exchange(loading->keyspace, std::nullopt), answer.status());
   }
   const bool is_busy = answer.ok() && Load::is_empty(*answer);
-  const Waiters::Next next = waiters_.end_attempt(
+  const Waiters::NextAction next = waiters_.end_attempt(
       id, is_busy ? Waiters::Outcome::kFailed : Waiters::Outcome::kServed, origin.index);
-  if (next == Waiters::Next::kAnswer) {
+  if (next == Waiters::NextAction::kAnswer) {
     loading->done(answer, origin);
-  } else if (next == Waiters::Next::kUndo && answer.ok() && !answer->load.none()) {
+  } else if (next == Waiters::NextAction::kUndo && answer.ok() && !answer->load.none()) {
     // The client was chosen to load the missing value, but has disconnected. Release its claim, so
     // that the next client need not wait for the claim's lease to expire.
     if (loading->place != nullptr) {
@@ -426,12 +429,12 @@ void Caches::end_attempt(uint64_t id, const std::shared_ptr<Loading>& loading,
                            .key = loading->verb->key,
                            .condition = {.kind = kv::Condition::Kind::kModified,
                                          .number = answer->load.value()}},
-                {}, [](const Result<kv::Removed>&, const Origin&) {});
+                {}, [](const Result<kv::DeleteResult>&, const AnswerOrigin&) {});
   }
 }
 
-uint64_t Caches::run(const Store& verb, const Region& region, const CallOptions& options,
-                     Done<Store> done) {
+uint64_t Caches::run(const CompleteLoad& verb, const Region& region, const CallOptions& options,
+                     Done<CompleteLoad> done) {
   keys_.write(
       kv::Put{.keyspace = region.keyspace,
               .key = verb.key,
@@ -439,10 +442,11 @@ uint64_t Caches::run(const Store& verb, const Region& region, const CallOptions&
               .lifetime = lifetime_of(verb.ttl, region),
               .condition = {.kind = kv::Condition::Kind::kModified, .number = verb.load.value()}},
       writing(region, options),
-      [done = std::move(done)](const Result<kv::Written>& written, const Origin& origin) mutable {
+      [done = std::move(done)](const Result<kv::PutResult>& written,
+                               const AnswerOrigin& origin) mutable {
         const bool is_void = written.status().code() == Code::kPreconditionFailed;
         if (written.ok()) {
-          done(Written{written->revision.value()}, origin);
+          done(PutResult{written->revision.value()}, origin);
         } else if (is_void) {
           done(Status(Code::kPreconditionFailed, kLoadAgain), origin);
         } else {
@@ -456,26 +460,28 @@ uint64_t Caches::run(const Store& verb, const Region& region, const CallOptions&
 // is repeated until none are left.
 uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOptions& options,
                      Done<Invalidate> done) {
-  struct Sweep {
+  struct InvalidationSweep {
     std::string begin;
     std::string end;
     kv::KeyspaceId keyspace;
     Duration timeout;
     uint64_t count = 0;
     Done<Invalidate> done;
-    UniqueFunction<void(const std::shared_ptr<Sweep>&, const Caller*)> step;
+    UniqueFunction<void(const std::shared_ptr<InvalidationSweep>&, const Caller*)> step;
   };
-  const auto steps = std::make_shared<Sweep>(Sweep{.begin = std::string(verb.prefix),
-                                                   .end = kv::prefix_end(verb.prefix),
-                                                   .keyspace = region.keyspace,
-                                                   .timeout = options.timeout,
-                                                   .done = std::move(done),
-                                                   .step = {}});
-  steps->step = [this](const std::shared_ptr<Sweep>& all, const Caller* caller) {
+  const auto steps =
+      std::make_shared<InvalidationSweep>(InvalidationSweep{.begin = std::string(verb.prefix),
+                                                            .end = kv::prefix_end(verb.prefix),
+                                                            .keyspace = region.keyspace,
+                                                            .timeout = options.timeout,
+                                                            .done = std::move(done),
+                                                            .step = {}});
+  steps->step = [this](const std::shared_ptr<InvalidationSweep>& all, const Caller* caller) {
     keys_.delete_range(
         {.keyspace = all->keyspace, .range = {all->begin, all->end}},
         {.timeout = all->timeout, .caller = caller, .routing = to_log(all->keyspace)},
-        [all, alive = waiters().alive()](const Result<kv::Removed>& removed, const Origin& origin) {
+        [all, alive = waiters().alive()](const Result<kv::DeleteResult>& removed,
+                                         const AnswerOrigin& origin) {
           if (!removed.ok()) {
             return all->done(removed.status(), origin);
           }
@@ -484,7 +490,7 @@ uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOpt
             all->step(all, nullptr);  // the first step has checked the caller's rights
             return;
           }
-          all->done(Counted{all->count}, origin);
+          all->done(CountResult{all->count}, origin);
         });
   };
   steps->step(steps, options.caller);
@@ -493,7 +499,7 @@ uint64_t Caches::run(const Invalidate& verb, const Region& region, const CallOpt
 
 // ---- regions ------------------------------------------------------------------------------------
 
-Usage usage_of(const coherence::Front& front, kv::KeyspaceId region) {
+Usage usage_of(const coherence::CacheFront& front, kv::KeyspaceId region) {
   const coherence::NodeStats stats = front.stats();
   const auto found = stats.regions.find(region.value());
   if (found == stats.regions.end()) {
@@ -522,7 +528,7 @@ uint64_t Caches::run(const Info&, const Region& region, const CallOptions&, Done
     done(Result<RegionInfo>(RegionInfo{settings.entries_max, settings.bytes_max, settings.eviction,
                                        settings.ttl, settings.backing, address, settings.write_back,
                                        has_own, std::move(nodes)}),
-         Origin{});
+         AnswerOrigin{});
   };
   if (gather_) {
     gather_(region.keyspace, std::move(tell));
@@ -575,11 +581,11 @@ coherence::WriteId write_id_of(const V& verb, const CallOptions& options) {
 // Collects the results of writes to several keys. If only some succeed, the outcome is reported as
 // unknown, and the client may retry with its idempotency key.
 template <class Answer>
-struct Joined {
-  Joined(size_t calls, UniqueFunction<void(const Result<Answer>&, const Origin&)> finish)
+struct WriteFanOut {
+  WriteFanOut(size_t calls, UniqueFunction<void(const Result<Answer>&, const AnswerOrigin&)> finish)
       : left(calls), done(std::move(finish)) {}
 
-  void arrive(const Status& status, const Origin& origin) {
+  void arrive(const Status& status, const AnswerOrigin& origin) {
     is_partly_done = is_partly_done || status.ok();
     failure = worse_of(failure, status);
     if (--left != 0) {
@@ -595,12 +601,12 @@ struct Joined {
   Answer answer = {};
   Status failure = {};
   bool is_partly_done = false;
-  UniqueFunction<void(const Result<Answer>&, const Origin&)> done;
+  UniqueFunction<void(const Result<Answer>&, const AnswerOrigin&)> done;
 };
 
 class HomeReads final : public ManyReads, public std::enable_shared_from_this<HomeReads> {
  public:
-  using Finish = UniqueFunction<void(const Result<Entries>&, const Origin&)>;
+  using Finish = UniqueFunction<void(const Result<Entries>&, const AnswerOrigin&)>;
   HomeReads(HomeRegions& homes, const Region& region, const GetMany& verb, Duration timeout,
             Finish done)
       : ManyReads(verb.keys.size()),
@@ -617,7 +623,7 @@ class HomeReads final : public ManyReads, public std::enable_shared_from_this<Ho
   void start(size_t at) override {
     homes_.get(homes_.place_of(region_, keys_[at], timeout_),
                [all = shared_from_this(), at](const Status& status, const HomeAnswer& answer,
-                                              const Origin& origin) {
+                                              const AnswerOrigin& origin) {
                  if (all->add_result(status, answer.value.size())) {
                    Entry entry = home_entry(all->keys_[at], answer);
                    all->values_[at] = entry.value;
@@ -638,7 +644,7 @@ class HomeReads final : public ManyReads, public std::enable_shared_from_this<Ho
   const std::vector<std::string> keys_;
   std::vector<std::string> values_;  // the entries point into these
   Entries answer_;
-  Origin origin_;
+  AnswerOrigin origin_;
   Finish done_;
 };
 
@@ -648,7 +654,7 @@ void Caches::run_at_home(const Get& verb, const Region& region, const CallOption
                          Done<Get> done) {
   homes_.get(homes_.place_of(region, verb.key, options.timeout),
              [done = std::move(done)](const Status& status, const HomeAnswer& answer,
-                                      const Origin& origin) mutable {
+                                      const AnswerOrigin& origin) mutable {
                if (!status.ok()) {
                  done(status, origin);
                } else if (has_value(answer)) {
@@ -670,21 +676,21 @@ void Caches::run_at_home(const Put& verb, const Region& region, const CallOption
       homes_.place_of(region, verb.key, options.timeout),
       {.value = verb.value, .ttl = home_ttl(verb.ttl, region), .once = write_id_of(verb, options)},
       [done = std::move(done)](const Status& status, const HomeAnswer& answer,
-                               const Origin& origin) mutable {
-        done(status.ok() ? Result<Written>(Written{answer.number}) : Result<Written>(status),
+                               const AnswerOrigin& origin) mutable {
+        done(status.ok() ? Result<PutResult>(PutResult{answer.number}) : Result<PutResult>(status),
              origin);
       });
 }
 
 void Caches::run_at_home(const PutMany& verb, const Region& region, const CallOptions& options,
                          Done<PutMany> done) {
-  const auto all = std::make_shared<Joined<Counted>>(verb.items.size(), std::move(done));
+  const auto all = std::make_shared<WriteFanOut<CountResult>>(verb.items.size(), std::move(done));
   coherence::WriteId id = write_id_of(verb, options);
   for (const PutMany::Item& item : verb.items) {
     ++id.item;
     homes_.write(homes_.place_of(region, item.key, options.timeout),
                  {.value = item.value, .ttl = home_ttl(item.ttl, region), .once = id},
-                 [all](const Status& status, const HomeAnswer& answer, const Origin& origin) {
+                 [all](const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) {
                    if (answer.is_done) {
                      ++all->answer.count;
                    }
@@ -695,12 +701,12 @@ void Caches::run_at_home(const PutMany& verb, const Region& region, const CallOp
 
 void Caches::run_at_home(const Delete& verb, const Region& region, const CallOptions& options,
                          Done<Delete> done) {
-  const auto all = std::make_shared<Joined<Counted>>(verb.keys.size(), std::move(done));
+  const auto all = std::make_shared<WriteFanOut<CountResult>>(verb.keys.size(), std::move(done));
   coherence::WriteId id = write_id_of(verb, options);
   for (const std::string_view key : verb.keys) {
     ++id.item;
     homes_.write(homes_.place_of(region, key, options.timeout), {.removes = true, .once = id},
-                 [all](const Status& status, const HomeAnswer& answer, const Origin& origin) {
+                 [all](const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) {
                    all->answer.count += answer.count;
                    all->arrive(status, origin);
                  });
@@ -717,14 +723,14 @@ void Caches::run_at_home(const Cas& verb, const Region& region, const CallOption
                 .number = verb.version,
                 .once = write_id_of(verb, options)},
                [done = std::move(done)](const Status& status, const HomeAnswer& answer,
-                                        const Origin& origin) mutable {
-                 const Swapped swapped{answer.is_done, answer.is_done ? answer.number : 0};
-                 done(status.ok() ? Result<Swapped>(swapped) : Result<Swapped>(status), origin);
+                                        const AnswerOrigin& origin) mutable {
+                 const CasResult swapped{answer.is_done, answer.is_done ? answer.number : 0};
+                 done(status.ok() ? Result<CasResult>(swapped) : Result<CasResult>(status), origin);
                });
 }
 
-void Caches::run_at_home(const Store& verb, const Region& region, const CallOptions& options,
-                         Done<Store> done) {
+void Caches::run_at_home(const CompleteLoad& verb, const Region& region, const CallOptions& options,
+                         Done<CompleteLoad> done) {
   homes_.write(homes_.place_of(region, verb.key, options.timeout),
                {.value = verb.value,
                 .ttl = home_ttl(verb.ttl, region),
@@ -732,11 +738,11 @@ void Caches::run_at_home(const Store& verb, const Region& region, const CallOpti
                 .number = verb.load.value(),
                 .once = write_id_of(verb, options)},
                [done = std::move(done)](const Status& status, const HomeAnswer& answer,
-                                        const Origin& origin) mutable {
+                                        const AnswerOrigin& origin) mutable {
                  if (!status.ok()) {
                    done(status, origin);
                  } else if (answer.is_done) {
-                   done(Written{answer.number}, origin);
+                   done(PutResult{answer.number}, origin);
                  } else {
                    done(Status(Code::kPreconditionFailed, kLoadAgain), origin);
                  }
@@ -747,10 +753,10 @@ void Caches::run_at_home(const Invalidate& verb, const Region& region, const Cal
                          Done<Invalidate> done) {
   homes_.sweep(region, {.verb = HomeRequest::Verb::kSweep, .key = verb.prefix}, options.timeout,
                [done = std::move(done)](const Status& status, const HomeAnswer& answer,
-                                        const Origin& origin) mutable {
-                 done(
-                     status.ok() ? Result<Counted>(Counted{answer.count}) : Result<Counted>(status),
-                     origin);
+                                        const AnswerOrigin& origin) mutable {
+                 done(status.ok() ? Result<CountResult>(CountResult{answer.count})
+                                  : Result<CountResult>(status),
+                      origin);
                });
 }
 

@@ -2,15 +2,15 @@
 // Caches: the typed interface to the caches of a cluster, for protocols and embedded nodes. It
 // converts the cache requests (verbs.h) to commands and queries on keys:
 //
-//   get, get_many --> kv::Api --> Reader --> this node's memory, or the leader of the key's group
-//   the others    --> kv::Api -------------> the log of the key's group
+//   get, get_many --> kv::Api --> CachingProposer --> this node's memory, or the leader of the
+//   key's group the others    --> kv::Api -------------> the log of the key's group
 //
 // A region is a named cache. Three kinds of region do not write their values to the log at once,
 // and are served by HomeRegions instead: regions without a backing store, regions backed by a Redis
 // server, and write-back regions.
 //
 //   caches.call(cache::Get{"sessions", "user-7"}, {.caller = caller},
-//               [](const Result<cache::Entry>& entry, const Origin& origin) { ... });
+//               [](const Result<cache::Entry>& entry, const AnswerOrigin& origin) { ... });
 //
 // As in any Api, `done` is called exactly once, possibly before call() returns. The views in a
 // response are valid only while `done` runs. Everything runs on the loop of the Proposer, which
@@ -42,9 +42,9 @@
 
 namespace quorate::service::cache {
 
-// KeyNeeds: checks that the caller has the rights to the keys that a request accesses.
+// KeyPermissions: checks that the caller has the rights to the keys that a request accesses.
 
-class KeyNeeds {
+class KeyPermissions {
  public:
   // Returns an error if the caller lacks a right. A null `caller` means no access control.
   template <class V>
@@ -52,7 +52,7 @@ class KeyNeeds {
     if (caller == nullptr) {
       return Status::success();
     }
-    KeyNeeds needs(*caller, keyspace, V::kVerb.name);
+    KeyPermissions needs(*caller, keyspace, V::kVerb.name);
     verb.need(needs);
     return needs.status_;
   }
@@ -66,7 +66,7 @@ class KeyNeeds {
   }
 
  private:
-  KeyNeeds(const Caller& caller, kv::KeyspaceId keyspace, std::string_view verb)
+  KeyPermissions(const Caller& caller, kv::KeyspaceId keyspace, std::string_view verb)
       : caller_(caller),
         place_{static_cast<uint8_t>(ServiceId::kKv), keyspace.value()},
         verb_(verb) {}
@@ -78,7 +78,7 @@ class KeyNeeds {
   }
 
   const Caller& caller_;
-  const Caller::Place place_;
+  const Caller::AccessScope place_;
   const std::string_view verb_;
   Status status_;
 };
@@ -100,13 +100,13 @@ struct Verbs {
 };
 
 // Returns this node's cache statistics for a region.
-[[nodiscard]] Usage usage_of(const coherence::Front& front, kv::KeyspaceId region);
+[[nodiscard]] Usage usage_of(const coherence::CacheFront& front, kv::KeyspaceId region);
 
-class Caches final : public AnyCalls {
+class Caches final : public PolledApi {
  public:
   using Machine = Verbs;
   template <class V>
-  using Done = UniqueFunction<void(const Result<typename V::Answer>&, const Origin&)>;
+  using Done = UniqueFunction<void(const Result<typename V::Answer>&, const AnswerOrigin&)>;
   using Usages = UniqueFunction<void(std::vector<Usage>)>;
   // A function that collects a region's cache statistics from all nodes.
   using Gather = UniqueFunction<void(kv::KeyspaceId region, Usages done)>;
@@ -115,7 +115,7 @@ class Caches final : public AnyCalls {
 
   // Sets this node's cache, which must outlive this object. Without one, every read goes to the
   // cluster.
-  void set_front(coherence::Front& front) {
+  void set_front(coherence::CacheFront& front) {
     front_ = &front;
     reader_.set_front(front);
     regions_.set_front(front);
@@ -123,27 +123,29 @@ class Caches final : public AnyCalls {
     savings_.set_front(front);
   }
   // Sets the backing store for regions of this kind. `backing` must outlive this object.
-  void set_backing(BackingKind kind, Backing& backing) { homes_.set_backing(kind, backing); }
+  void set_backing(BackingKind kind, BackingStore& backing) { homes_.set_backing(kind, backing); }
 
   template <class V, class F>
   uint64_t call(const V& verb, const CallOptions& options, F done) {
-    const Result<Checked<V>> checked = admit(verb, options);
+    const Result<Validated<V>> checked = admit(verb, options);
     if (!checked.ok()) {
-      done(Result<typename V::Answer>(checked.status()), Origin{});
+      done(Result<typename V::Answer>(checked.status()), AnswerOrigin{});
       return 0;
     }
     if constexpr (std::same_as<V, Load>) {
       return load(verb, options, Done<V>(std::move(done)));
     } else if constexpr (std::same_as<V, Configure>) {
-      regions_.configure(
-          verb, [done = std::move(done)](const Status& status, bool created) mutable {
-            done(status.ok() ? Result<Configured>(Configured{created}) : Result<Configured>(status),
-                 Origin{});
-          });
+      regions_.configure(verb,
+                         [done = std::move(done)](const Status& status, bool created) mutable {
+                           done(status.ok() ? Result<ConfigureResult>(ConfigureResult{created})
+                                            : Result<ConfigureResult>(status),
+                                AnswerOrigin{});
+                         });
       return 0;
     } else if constexpr (std::same_as<V, Drop>) {
       regions_.drop(verb, [done = std::move(done)](const Status& status, bool) mutable {
-        done(status.ok() ? Result<Removed>(Removed()) : Result<Removed>(status), Origin{});
+        done(status.ok() ? Result<RemoveResult>(RemoveResult()) : Result<RemoveResult>(status),
+             AnswerOrigin{});
       });
       return 0;
     } else if constexpr (std::same_as<V, ListSettings>) {
@@ -194,19 +196,19 @@ class Caches final : public AnyCalls {
 
  private:
   template <class V>
-  [[nodiscard]] static Result<Checked<V>> admit(const V& verb, const CallOptions& options) {
+  [[nodiscard]] static Result<Validated<V>> admit(const V& verb, const CallOptions& options) {
     RETURN_IF_ERROR(permit(options.caller, Verbs::kService, verb));
     if (!options.fence.none()) {
       return Status(Code::kInvalidArgument, "cache commands do not support a fence");
     }
-    return Checked<V>::of(verb);
+    return Validated<V>::of(verb);
   }
   // Wraps `done` to detect stale region settings. If a group rejects the request because this node
   // used outdated settings, the wrapper tells regions_ to fetch them again.
   template <class V, class F>
   Done<V> heeded(const Region& region, F done) {
     return [this, keyspace = region.keyspace, alive = waiters_.alive(), done = std::move(done)](
-               const Result<typename V::Answer>& answer, const Origin& origin) mutable {
+               const Result<typename V::Answer>& answer, const AnswerOrigin& origin) mutable {
       if (!answer.ok() && alive) {
         regions_.learn(keyspace, answer.status());
       }
@@ -214,9 +216,10 @@ class Caches final : public AnyCalls {
     };
   }
   template <class V, class F>
-  uint64_t look_up(Checked<V> checked, const CallOptions& options, F done) {
+  uint64_t look_up(Validated<V> checked, const CallOptions& options, F done) {
     const V& verb = *checked;
-    static_assert(!Waiting<V>, "V must not block: a call cannot be cancelled during region lookup");
+    static_assert(!MayBlock<V>,
+                  "V must not block: a call cannot be cancelled during region lookup");
     if (const Region* const here = regions_.find_here(verb.region)) {
       return serve(verb, Region(*here), options, heeded<V>(*here, std::move(done)));
     }
@@ -230,7 +233,7 @@ class Caches final : public AnyCalls {
       if (status.ok()) {
         serve(*kept, region, options, heeded<V>(region, std::move(done)));
       } else {
-        done(Result<typename V::Answer>(status), Origin{});
+        done(Result<typename V::Answer>(status), AnswerOrigin{});
       }
     });
     return 0;
@@ -241,8 +244,9 @@ class Caches final : public AnyCalls {
   template <class V>
   uint64_t serve(const V& verb, const Region& region, const CallOptions& options, Done<V> done) {
     if constexpr (kIsAlternative<V, HomeVerb>) {
-      if (Status status = KeyNeeds::permit(options.caller, region.keyspace, verb); !status.ok()) {
-        done(Result<typename V::Answer>(std::move(status)), Origin{});
+      if (Status status = KeyPermissions::permit(options.caller, region.keyspace, verb);
+          !status.ok()) {
+        done(Result<typename V::Answer>(std::move(status)), AnswerOrigin{});
         return 0;
       }
       if (region.settings.is_at_home()) {
@@ -252,7 +256,7 @@ class Caches final : public AnyCalls {
     }
     return run(verb, region, options, std::move(done));
   }
-  using HomeVerb = std::variant<Get, GetMany, Put, PutMany, Delete, Cas, Store, Invalidate>;
+  using HomeVerb = std::variant<Get, GetMany, Put, PutMany, Delete, Cas, CompleteLoad, Invalidate>;
   void run_at_home(const Get& verb, const Region& region, const CallOptions& options,
                    Done<Get> done);
   void run_at_home(const GetMany& verb, const Region& region, const CallOptions& options,
@@ -265,8 +269,8 @@ class Caches final : public AnyCalls {
                    Done<Delete> done);
   void run_at_home(const Cas& verb, const Region& region, const CallOptions& options,
                    Done<Cas> done);
-  void run_at_home(const Store& verb, const Region& region, const CallOptions& options,
-                   Done<Store> done);
+  void run_at_home(const CompleteLoad& verb, const Region& region, const CallOptions& options,
+                   Done<CompleteLoad> done);
   void run_at_home(const Invalidate& verb, const Region& region, const CallOptions& options,
                    Done<Invalidate> done);
 
@@ -280,8 +284,8 @@ class Caches final : public AnyCalls {
                Done<PutMany> done);
   uint64_t run(const CasMany& verb, const Region& region, const CallOptions& options,
                Done<CasMany> done);
-  uint64_t run(const Store& verb, const Region& region, const CallOptions& options,
-               Done<Store> done);
+  uint64_t run(const CompleteLoad& verb, const Region& region, const CallOptions& options,
+               Done<CompleteLoad> done);
   uint64_t run(const Invalidate& verb, const Region& region, const CallOptions& options,
                Done<Invalidate> done);
   uint64_t run(const Get& verb, const Region& region, const CallOptions& options, Done<Get> done);
@@ -289,24 +293,24 @@ class Caches final : public AnyCalls {
                Done<GetMany> done);
   uint64_t run(const Info& verb, const Region& region, const CallOptions& options, Done<Info> done);
   uint64_t load(const Load& verb, const CallOptions& options, Done<Load> done);
-  struct Loading;
-  void find_region(uint64_t id, const std::shared_ptr<Loading>& loading);
-  void try_load(uint64_t id, const std::shared_ptr<Loading>& loading);
-  void claim(uint64_t id, const std::shared_ptr<Loading>& loading);
-  void load_at_home(uint64_t id, const std::shared_ptr<Loading>& loading);
-  void end_attempt(uint64_t id, const std::shared_ptr<Loading>& loading,
-                   const Result<Loaded>& answer, const Origin& origin);
+  struct PendingLoad;
+  void find_region(uint64_t id, const std::shared_ptr<PendingLoad>& loading);
+  void try_load(uint64_t id, const std::shared_ptr<PendingLoad>& loading);
+  void claim(uint64_t id, const std::shared_ptr<PendingLoad>& loading);
+  void load_at_home(uint64_t id, const std::shared_ptr<PendingLoad>& loading);
+  void end_attempt(uint64_t id, const std::shared_ptr<PendingLoad>& loading,
+                   const Result<LoadResult>& answer, const AnswerOrigin& origin);
 
   Waiters waiters_;
-  coherence::Front* front_ = nullptr;
-  Reader reader_;
+  coherence::CacheFront* front_ = nullptr;
+  CachingProposer reader_;
   kv::Api keys_;
   kv::Keyspaces keyspaces_;
   HomeRegions homes_;
-  Moves moves_;
+  RegionMigrator moves_;
   Regions regions_;
   KeyspaceBacking keyspace_backing_;
-  Savings savings_;
+  WriteBackFlusher savings_;
   Gather gather_;
 };
 

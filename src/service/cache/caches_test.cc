@@ -26,7 +26,7 @@ class CachesTest : public ::testing::Test {
   template <class V, class Show>
   std::string ask(const V& verb, Show show) {
     std::string said = "nothing";
-    caches.call(verb, {}, [&](const Result<typename V::Answer>& answer, const Origin&) {
+    caches.call(verb, {}, [&](const Result<typename V::Answer>& answer, const AnswerOrigin&) {
       said = answer.ok() ? show(*answer) : std::string(row_of(answer.status().code()).name);
     });
     return said;
@@ -36,21 +36,21 @@ class CachesTest : public ::testing::Test {
   }
   std::string put(std::string_view key, std::string_view value, Duration ttl = {}) {
     return ask(Put{"default", key, value, ttl},
-               [](const Written& written) { return std::to_string(written.version); });
+               [](const PutResult& written) { return std::to_string(written.version); });
   }
   std::string count(const auto& verb) {
-    return ask(verb, [](const Counted& counted) { return std::to_string(counted.count); });
+    return ask(verb, [](const CountResult& counted) { return std::to_string(counted.count); });
   }
   // Returns the cached value, "load" or "wait", and stores the load's number in `number`.
   std::string load(std::string_view key, Duration lease = Duration::seconds(10)) {
-    return ask(Load{"default", key, lease}, [this](const Loaded& loaded) {
+    return ask(Load{"default", key, lease}, [this](const LoadResult& loaded) {
       number = loaded.load.none() ? number : loaded.load;
       return loaded.found ? std::string(loaded.value) : loaded.load.none() ? "wait" : "load";
     });
   }
   std::string store(std::string_view key, std::string_view value, LoadNumber load) {
-    return ask(Store{"default", key, value, load},
-               [](const Written&) { return std::string("stored"); });
+    return ask(CompleteLoad{"default", key, value, load},
+               [](const PutResult&) { return std::string("stored"); });
   }
 
   kv::Cluster cluster{{}, with_places()};
@@ -71,7 +71,7 @@ TEST_F(CachesTest, a_value_is_stored_read_and_deleted) {
 TEST_F(CachesTest, compare_and_swap_compares_the_version) {
   const auto cas = [this](std::string_view value, uint64_t version) {
     return ask(Cas{"default", "a", value, version},
-               [](const Swapped& swapped) { return std::to_string(swapped.version); });
+               [](const CasResult& swapped) { return std::to_string(swapped.version); });
   };
   EXPECT_EQ(cas("1", 3), "0");
   EXPECT_EQ(cas("1", 0), "1");
@@ -83,7 +83,7 @@ TEST_F(CachesTest, compare_and_swap_compares_the_version) {
 TEST_F(CachesTest, a_version_is_not_reused_after_a_deletion_or_an_expiry) {
   const auto swaps = [this](const std::string& version) {
     return ask(Cas{"default", "a", "stale", std::stoull(version)},
-               [](const Swapped& it) { return std::string(it.swapped ? "swapped" : "refused"); });
+               [](const CasResult& it) { return std::string(it.swapped ? "swapped" : "refused"); });
   };
   const std::string deleted = put("a", "1");
   ASSERT_EQ(count(Delete{"default", {"a"}}), "1");
@@ -100,11 +100,12 @@ TEST_F(CachesTest, many_keys_are_compared_and_swapped_one_by_one) {
   const auto swap = [this](const CommandKey& key) {
     std::string said;
     const CasMany many{"default", {{"a", "2", 1, {}}, {"b", "2", 1, {}}, {"c", "2", 0, {}}}};
-    caches.call(many, {.key = key}, [&said](const Result<SwappedMany>& answer, const Origin&) {
-      for (const Swapped& each : answer.ok() ? answer->results : std::vector<Swapped>()) {
-        said += std::to_string(each.swapped) + std::to_string(each.version) + " ";
-      }
-    });
+    caches.call(
+        many, {.key = key}, [&said](const Result<CasManyResult>& answer, const AnswerOrigin&) {
+          for (const CasResult& each : answer.ok() ? answer->results : std::vector<CasResult>()) {
+            said += std::to_string(each.swapped) + std::to_string(each.version) + " ";
+          }
+        });
     return said;
   };
   EXPECT_EQ(swap(CommandKey::of("once")), "12 00 11 ");
@@ -154,7 +155,7 @@ TEST_F(CachesTest, a_client_may_wait_before_its_node_knows_the_region) {
   bool is_answered = false;
   const uint64_t wait =
       other.call(Load{"default", "a"}, {.until = Instant() + Duration::seconds(20)},
-                 [&](const Result<Loaded>&, const Origin&) { is_answered = true; });
+                 [&](const Result<LoadResult>&, const AnswerOrigin&) { is_answered = true; });
   EXPECT_FALSE(is_answered);
   EXPECT_EQ(other.waiting(), 1u);
   other.give_up(wait);
@@ -181,18 +182,18 @@ TEST_F(CachesTest, another_client_loads_the_value_after_the_load_lease_expires) 
 }
 
 TEST_F(CachesTest, the_settings_of_a_cache_region_can_be_changed_and_read) {
-  const auto created = [](const Configured& configured) {
+  const auto created = [](const ConfigureResult& configured) {
     return std::string(configured.created ? "created" : "changed");
   };
   Configure wishes{.region = "small", .entries_max = 10, .ttl = Duration::seconds(5)};
   EXPECT_EQ(ask(wishes, created), "created");
-  EXPECT_EQ(ask(Configure{.region = "small", .eviction = coherence::Eviction::kLru}, created),
+  EXPECT_EQ(ask(Configure{.region = "small", .eviction = coherence::EvictionPolicy::kLru}, created),
             "changed");
   EXPECT_EQ(ask(Info{"small"},
                 [](const RegionInfo& info) {
                   return std::to_string(info.entries_max) + " " +
                          std::to_string(info.ttl.millis()) +
-                         (info.eviction == coherence::Eviction::kLru ? " lru" : " s3-fifo");
+                         (info.eviction == coherence::EvictionPolicy::kLru ? " lru" : " s3-fifo");
                 }),
             "10 5000 lru");
   const Configure cached{.region = "z", .backing = BackingKind::kRedis, .redis = "redis://:p@h"};
@@ -206,13 +207,15 @@ TEST_F(CachesTest, the_settings_of_a_cache_region_can_be_changed_and_read) {
   };
   EXPECT_EQ(ask(ListSettings{}, names), "small10z100000redis://:p@h") << "as a backup needs them";
   EXPECT_EQ(ask(ListSettings{.after = "small"}, names), "z100000redis://:p@h");
-  EXPECT_EQ(ask(Put{"small", "a", "1", {}}, [](const Written&) { return std::string("ok"); }),
+  EXPECT_EQ(ask(Put{"small", "a", "1", {}}, [](const PutResult&) { return std::string("ok"); }),
             "ok");
   EXPECT_EQ(get("a", "small"), "1");
   cluster.now = cluster.now + Duration::seconds(6);
   EXPECT_EQ(get("a", "small"), "not_found") << "the TTL of the region";
-  EXPECT_EQ(ask(Drop{"small"}, [](const Removed&) { return std::string("dropped"); }), "dropped");
-  EXPECT_EQ(ask(Drop{"small"}, [](const Removed&) { return std::string("dropped"); }), "not_found");
+  EXPECT_EQ(ask(Drop{"small"}, [](const RemoveResult&) { return std::string("dropped"); }),
+            "dropped");
+  EXPECT_EQ(ask(Drop{"small"}, [](const RemoveResult&) { return std::string("dropped"); }),
+            "not_found");
 }
 
 // A region's values may be stored outside its keyspace, so a write to the keyspace would be lost.
@@ -227,8 +230,9 @@ TEST_F(CachesTest, a_caller_needs_the_rights_over_the_keys) {
   const Caller reader("ada", {{.prefix = "a", .rights = rights::kRead}});
   const auto code_of = [&](const auto& verb) {
     Code code = Code::kInternal;
-    caches.call(verb, {.caller = &reader},
-                [&code](const auto& answer, const Origin&) { code = answer.status().code(); });
+    caches.call(verb, {.caller = &reader}, [&code](const auto& answer, const AnswerOrigin&) {
+      code = answer.status().code();
+    });
     return code;
   };
   EXPECT_EQ(put("a", "1"), "1");

@@ -23,9 +23,9 @@ inline Registry with_places() {
 }
 
 // The cluster as one node sees it. Its copy of the catalogue is not updated while it is paused.
-class Follower final : public Proposer {
+class LaggingCatalog final : public Proposer {
  public:
-  explicit Follower(kv::Cluster& cluster) : cluster_(cluster) {}
+  explicit LaggingCatalog(kv::Cluster& cluster) : cluster_(cluster) {}
 
   void pause() {
     std::string image;
@@ -62,7 +62,7 @@ class Follower final : public Proposer {
   Index paused_at_;
 };
 
-class HomeFront final : public coherence::Front {
+class HomeFront final : public coherence::CacheFront {
  public:
   explicit HomeFront(kv::Cluster& cluster) : cluster_(cluster) { elect(); }
 
@@ -75,7 +75,7 @@ class HomeFront final : public coherence::Front {
     tell_unsaved();
   }
 
-  void read(const coherence::Read& read, Done done) override {
+  void read(const coherence::CacheableRead& read, Done done) override {
     if (read.query.service != ServiceId::kCache) {
       return cluster_.query(read.query, std::move(done));
     }
@@ -94,7 +94,7 @@ class HomeFront final : public coherence::Front {
   // Retries the requests that wait for a claim, after time has passed.
   void advance() {
     for (size_t left = waiting_.size(); left > 0; --left) {
-      Waiting each = std::move(waiting_.front());
+      WaitingCall each = std::move(waiting_.front());
       waiting_.pop_front();
       const auto request = coherence::decode_home_request(each.body);
       if (const Status status = refusal(each.group, *request); !status.ok()) {
@@ -103,7 +103,7 @@ class HomeFront final : public coherence::Front {
         continue;
       }
       if (store_.check(each.group, *request, cluster_.now) ==
-          coherence::HomeStore::Readiness::kBusy) {
+          coherence::HomeStore::WriteReadiness::kBusy) {
         waiting_.push_back(std::move(each));
         continue;
       }
@@ -116,7 +116,7 @@ class HomeFront final : public coherence::Front {
   }
   [[nodiscard]] size_t waiting() const { return waiting_.size(); }
 
-  bool hit(const coherence::Read&, std::string&) override { return false; }
+  bool hit(const coherence::CacheableRead&, std::string&) override { return false; }
   coherence::HomeStore& store() override { return store_; }
   void on_unsaved(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
   void set_region(uint32_t, const coherence::RegionOptions&) override {}
@@ -124,7 +124,7 @@ class HomeFront final : public coherence::Front {
   coherence::NodeStats stats() const override { return {}; }
 
  private:
-  struct Waiting {
+  struct WaitingCall {
     GroupId group;
     std::string body;
     Done done;
@@ -143,18 +143,18 @@ class HomeFront final : public coherence::Front {
 
   kv::Cluster& cluster_;
   coherence::HomeStore store_;
-  std::deque<Waiting> waiting_;
+  std::deque<WaitingCall> waiting_;
   UniqueFunction<void()> wake_;
   uint64_t term_ = 0;
 };
 
 // A fake backing store, which delays its responses if the test says so.
-class FakeStore final : public Backing {
+class FakeStore final : public BackingStore {
  public:
   Status ready(const Region&) override {
     return is_down ? Status(Code::kUnavailable, "down") : Status();
   }
-  void load(const Access& access, Loaded done) override {
+  void load(const StoreRequest& access, Loaded done) override {
     ++loads;
     if (late_loads > 0) {
       --late_loads;
@@ -167,7 +167,7 @@ class FakeStore final : public Backing {
     const bool is_there = found != values.end();
     done(Status(), {is_there, is_there ? std::string_view(found->second) : std::string_view()});
   }
-  void save(const Access& access, const Value& value, Saved done) override {
+  void save(const StoreRequest& access, const Value& value, Saved done) override {
     ++saves;
     if (is_gone || saves > saves_max) {
       return done(Status(Code::kUnavailable, "gone"), false);
@@ -208,7 +208,7 @@ class FakeStore final : public Backing {
   int saves_max = INT_MAX;  // later saves fail
 
  private:
-  bool pass(const Access& access) {
+  bool pass(const StoreRequest& access) {
     uint64_t& seen = seen_[has_one_fence ? "" : std::string(access.key)];
     const bool is_late = access.number < seen;
     seen = std::max(seen, access.number);

@@ -44,13 +44,13 @@ bool is_over(const Status& status, const HomeAnswer& answer) {
 
 }  // namespace
 
-HomeRegions::PlaceRef HomeRegions::place_of(const Region& region, std::string_view key,
-                                            Duration timeout) const {
-  return std::make_shared<const Place>(
-      Place{region, keys_.group_of(region.keyspace, key), std::string(key), timeout});
+HomeRegions::KeyLocationRef HomeRegions::place_of(const Region& region, std::string_view key,
+                                                  Duration timeout) const {
+  return std::make_shared<const KeyLocation>(
+      KeyLocation{region, keys_.group_of(region.keyspace, key), std::string(key), timeout});
 }
 
-void HomeRegions::ask(const PlaceRef& place, HomeRequest request, Done done) {
+void HomeRegions::ask(const KeyLocationRef& place, HomeRequest request, Done done) {
   const Settings& settings = place->region.settings;
   request.region = place->region.keyspace.value();
   request.epoch = place->region.epoch();
@@ -65,11 +65,11 @@ void HomeRegions::ask(const PlaceRef& place, HomeRequest request, Done done) {
   query.timeout = place->timeout;
   if (front_ == nullptr) {
     done(Status(Code::kUnavailable, "this node has no cache"), {},
-         Origin{place->group, {}, {}, {}});
+         AnswerOrigin{place->group, {}, {}, {}});
     return;
   }
   auto decode = [done = std::move(done)](const Status& status, std::string_view bytes,
-                                         const Origin& origin) mutable {
+                                         const AnswerOrigin& origin) mutable {
     const Result<HomeAnswer> answer =
         status.ok()
             ? coherence::decode_home_answer(bytes)
@@ -86,10 +86,10 @@ void HomeRegions::ask(const PlaceRef& place, HomeRequest request, Done done) {
 
 // ---- reads --------------------------------------------------------------------------------------
 
-void HomeRegions::get(const PlaceRef& place, Done done) {
+void HomeRegions::get(const KeyLocationRef& place, Done done) {
   ask(place, {.verb = Step::kGet},
       [this, place, done = std::move(done)](const Status& status, const HomeAnswer& answer,
-                                            const Origin& origin) mutable {
+                                            const AnswerOrigin& origin) mutable {
         const bool is_known = answer.state == Known::kValue || answer.state == Known::kAbsent;
         if (!status.ok() || is_known || backing_of(place->region) == nullptr) {
           done(status, answer, origin);
@@ -101,14 +101,14 @@ void HomeRegions::get(const PlaceRef& place, Done done) {
 
 // Loads the value from the backing store. The key is first claimed (locked) at the group leader, so
 // that no other node reads or writes it in the store meanwhile.
-void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
+void HomeRegions::load(const KeyLocationRef& place, int overtaken, Done done) {
   if (const Status status = backing_of(place->region)->ready(place->region); !status.ok()) {
-    done(status, {}, Origin{place->group, {}, {}, {}});
+    done(status, {}, AnswerOrigin{place->group, {}, {}, {}});
     return;
   }
   ask(place, {.verb = Step::kClaim, .ttl = kAccessLease, .waits = true},
       [this, place, overtaken, done = std::move(done)](
-          const Status& status, const HomeAnswer& answer, const Origin& origin) mutable {
+          const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) mutable {
         if (!status.ok() || !answer.is_done) {
           done(status, answer, origin);
           return;
@@ -125,7 +125,7 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
             ->load({place->region, place->group, place->key, claim},
                    [this, place, overtaken, claim, origin, alive = lifetime_.observe(),
                     done = std::move(done)](const Status& loaded,
-                                            const Backing::Value& value) mutable {
+                                            const BackingStore::Value& value) mutable {
                      if (!alive) {
                        done(loaded, {}, origin);
                        return;
@@ -156,7 +156,7 @@ void HomeRegions::load(const PlaceRef& place, int overtaken, Done done) {
 // releases this node's lock (`claim`) on the key. A failure to cache the value is normally reported
 // as success, because readers will find the value in the store. The exception is a failure due to
 // changed region settings, because readers may now use a different store.
-void HomeRegions::keep(const PlaceRef& place, const Write& write, uint64_t claim, Done done) {
+void HomeRegions::keep(const KeyLocationRef& place, const Write& write, uint64_t claim, Done done) {
   ask(place,
       {.verb = Step::kPut,
        .value = write.value,
@@ -166,7 +166,7 @@ void HomeRegions::keep(const PlaceRef& place, const Write& write, uint64_t claim
        .once = write.once},
       [value = std::string(write.value), is_loaded = write.is_loaded, claim,
        done = std::move(done)](const Status& status, const HomeAnswer& kept,
-                               const Origin& origin) mutable {
+                               const AnswerOrigin& origin) mutable {
         if (is_misrouted(status)) {
           return done(is_loaded ? status : recoded(status, Code::kUnknownOutcome), {}, origin);
         }
@@ -183,7 +183,7 @@ void HomeRegions::keep(const PlaceRef& place, const Write& write, uint64_t claim
 
 // ---- writes -------------------------------------------------------------------------------------
 
-void HomeRegions::write(const PlaceRef& place, const Write& write, Done done) {
+void HomeRegions::write(const KeyLocationRef& place, const Write& write, Done done) {
   const Settings& settings = place->region.settings;
   const bool has_store = backing_of(place->region) != nullptr;
   if (has_store && write.condition == HomeRequest::Condition::kAbsent) {
@@ -193,22 +193,23 @@ void HomeRegions::write(const PlaceRef& place, const Write& write, Done done) {
   } else if (has_store && write.removes) {
     // A delete must report whether the key had a value. Read the key first, because only the
     // backing store knows that if the key is not cached.
-    get(place, [this, place, write = write, done = std::move(done)](
-                   const Status& status, const HomeAnswer& found, const Origin& origin) mutable {
-      // If the key has no value, there is nothing to delete. But if this is a retry (nonzero
-      // `age`), the first attempt may have deleted the value, and only the leader knows that.
-      if (!status.ok() || (found.state != Known::kValue && write.once.age == Duration())) {
-        done(status, {.is_done = status.ok()}, origin);
-      } else {
-        write_home(place, write, std::move(done));
-      }
-    });
+    get(place,
+        [this, place, write = write, done = std::move(done)](
+            const Status& status, const HomeAnswer& found, const AnswerOrigin& origin) mutable {
+          // If the key has no value, there is nothing to delete. But if this is a retry (nonzero
+          // `age`), the first attempt may have deleted the value, and only the leader knows that.
+          if (!status.ok() || (found.state != Known::kValue && write.once.age == Duration())) {
+            done(status, {.is_done = status.ok()}, origin);
+          } else {
+            write_home(place, write, std::move(done));
+          }
+        });
   } else {
     write_home(place, write, std::move(done));
   }
 }
 
-void HomeRegions::write_home(const PlaceRef& place, const Write& write, Done done) {
+void HomeRegions::write_home(const KeyLocationRef& place, const Write& write, Done done) {
   const bool has_store = backing_of(place->region) != nullptr;
   ask(place,
       {.verb = write.removes ? Step::kRemove : Step::kPut,
@@ -224,10 +225,10 @@ void HomeRegions::write_home(const PlaceRef& place, const Write& write, Done don
 // Writes only if the key has no value, neither at the group leader nor in the backing store. The
 // key is claimed (locked) first, so that no other node can write it between the check and the
 // write.
-void HomeRegions::create(const PlaceRef& place, const Write& write, Done done) {
+void HomeRegions::create(const KeyLocationRef& place, const Write& write, Done done) {
   ask(place, {.verb = Step::kClaim, .ttl = kAccessLease, .waits = true, .once = write.once},
       [this, place, write = write, value = std::string(write.value), done = std::move(done)](
-          const Status& status, const HomeAnswer& answer, const Origin& origin) mutable {
+          const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) mutable {
         if (is_over(status, answer)) {
           done(status, answer, origin);
           return;
@@ -244,40 +245,37 @@ void HomeRegions::create(const PlaceRef& place, const Write& write, Done done) {
       });
 }
 
-void HomeRegions::create_claimed(const PlaceRef& place, const Write& write, Done done) {
+void HomeRegions::create_claimed(const KeyLocationRef& place, const Write& write, Done done) {
   backing_of(place->region)
-      ->load({place->region, place->group, place->key, write.number}, [this, place, write = write,
-                                                                       value =
-                                                                           std::string(write.value),
-                                                                       alive = lifetime_.observe(),
-                                                                       done = std::move(done)](
-                                                                          const Status& status,
-                                                                          const Backing::Value&
-                                                                              found) mutable {
-        if (!alive) {
-          done(status, {}, Origin{place->group, {}, {}, {}});
-          return;
-        }
-        write.value = value;
-        if (status.ok() && !found.found) {
-          this->write(place, write, std::move(done));
-          return;
-        }
-        release(place, write.number);
-        if (is_late(status, write.overtaken)) {
-          ++write.overtaken;
-          write.condition = HomeRequest::Condition::kAbsent;
-          return create(place, write, std::move(done));
-        }
-        done(outcome_of_load(status), {.state = Known::kValue}, Origin{place->group, {}, {}, {}});
-      });
+      ->load({place->region, place->group, place->key, write.number},
+             [this, place, write = write, value = std::string(write.value),
+              alive = lifetime_.observe(), done = std::move(done)](
+                 const Status& status, const BackingStore::Value& found) mutable {
+               if (!alive) {
+                 done(status, {}, AnswerOrigin{place->group, {}, {}, {}});
+                 return;
+               }
+               write.value = value;
+               if (status.ok() && !found.found) {
+                 this->write(place, write, std::move(done));
+                 return;
+               }
+               release(place, write.number);
+               if (is_late(status, write.overtaken)) {
+                 ++write.overtaken;
+                 write.condition = HomeRequest::Condition::kAbsent;
+                 return create(place, write, std::move(done));
+               }
+               done(outcome_of_load(status), {.state = Known::kValue},
+                    AnswerOrigin{place->group, {}, {}, {}});
+             });
 }
 
-void HomeRegions::save(const PlaceRef& place, const Write& write, Done done) {
+void HomeRegions::save(const KeyLocationRef& place, const Write& write, Done done) {
   // Fail early if the backing store is unreachable. Otherwise, locking the key below would make all
   // nodes drop their cached copies for a write that cannot succeed.
   if (const Status status = backing_of(place->region)->ready(place->region); !status.ok()) {
-    done(status, {}, Origin{place->group, {}, {}, {}});
+    done(status, {}, AnswerOrigin{place->group, {}, {}, {}});
     return;
   }
   ask(place,
@@ -288,7 +286,7 @@ void HomeRegions::save(const PlaceRef& place, const Write& write, Done done) {
        .waits = true,
        .once = write.once},
       [this, place, write = write, value = std::string(write.value), done = std::move(done)](
-          const Status& status, const HomeAnswer& answer, const Origin& origin) mutable {
+          const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) mutable {
         write.value = value;
         if (is_over(status, answer)) {
           done(status, answer, origin);
@@ -298,7 +296,7 @@ void HomeRegions::save(const PlaceRef& place, const Write& write, Done done) {
       });
 }
 
-void HomeRegions::save_claimed(const PlaceRef& place, const Write& write, uint64_t claim,
+void HomeRegions::save_claimed(const KeyLocationRef& place, const Write& write, uint64_t claim,
                                Done done) {
   backing_of(place->region)
       ->save({place->region, place->group, place->key, claim},
@@ -307,7 +305,7 @@ void HomeRegions::save_claimed(const PlaceRef& place, const Write& write, uint64
               alive = lifetime_.observe(),
               done = std::move(done)](const Status& status, bool existed) mutable {
                if (!alive) {
-                 done(status, {}, Origin{place->group, {}, {}, {}});
+                 done(status, {}, AnswerOrigin{place->group, {}, {}, {}});
                  return;
                }
                write.value = value;
@@ -327,14 +325,15 @@ void HomeRegions::save_claimed(const PlaceRef& place, const Write& write, uint64
                          status.ok() ? write.once : coherence::WriteId());
                done(status,
                     {.is_done = status.ok(), .number = claim, .count = existed ? uint64_t{1} : 0},
-                    Origin{place->group, {}, {}, {}});
+                    AnswerOrigin{place->group, {}, {}, {}});
              });
 }
 
 // Called when the backing store has rejected a write because it has seen a newer fencing number,
 // possibly for another key. If this node still holds its lock (`claim`) on the key, the write is
 // retried with a new number. If the lock is lost, a later access has superseded the write.
-void HomeRegions::save_again(const PlaceRef& place, const Write& write, uint64_t claim, Done done) {
+void HomeRegions::save_again(const KeyLocationRef& place, const Write& write, uint64_t claim,
+                             Done done) {
   ask(place,
       {.verb = Step::kSeize,
        .ttl = kAccessLease,
@@ -342,7 +341,7 @@ void HomeRegions::save_again(const PlaceRef& place, const Write& write, uint64_t
        .number = claim,
        .once = write.once},
       [this, place, write = write, value = std::string(write.value), done = std::move(done)](
-          const Status& status, const HomeAnswer& answer, const Origin& origin) mutable {
+          const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) mutable {
         write.value = value;
         if (!is_over(status, answer)) {
           return save_claimed(place, write, answer.number, std::move(done));
@@ -360,42 +359,42 @@ void HomeRegions::save_again(const PlaceRef& place, const Write& write, uint64_t
 
 // ---- claims -------------------------------------------------------------------------------------
 
-void HomeRegions::claim(const PlaceRef& place, Duration lease, Done done) {
+void HomeRegions::claim(const KeyLocationRef& place, Duration lease, Done done) {
   ask(place, {.verb = Step::kLoad, .ttl = lease}, std::move(done));
 }
 
-void HomeRegions::release(const PlaceRef& place, uint64_t claim) {
+void HomeRegions::release(const KeyLocationRef& place, uint64_t claim) {
   end_claim(place, Step::kRemove, claim);
 }
 
-void HomeRegions::end_claim(const PlaceRef& place, HomeRequest::Verb how, uint64_t claim,
+void HomeRegions::end_claim(const KeyLocationRef& place, HomeRequest::Verb how, uint64_t claim,
                             const coherence::WriteId& once) {
   ask(place,
       {.verb = how, .condition = HomeRequest::Condition::kNumber, .number = claim, .once = once},
-      [](const Status&, const HomeAnswer&, const Origin&) {});
+      [](const Status&, const HomeAnswer&, const AnswerOrigin&) {});
 }
 
 void HomeRegions::sweep(const Region& region, const HomeRequest& request, Duration timeout,
                         Done done) {
   const std::string_view prefix = request.key;
-  struct Sweep {
+  struct InvalidationSweep {
     size_t left = 0;
     uint64_t count = 0;
     Status failure = {};
     Done done;
-    UniqueFunction<void(const PlaceRef&)> step;
+    UniqueFunction<void(const KeyLocationRef&)> step;
   };
   const std::vector<GroupId> groups =
       keys_.groups_of(region.keyspace, {prefix, kv::prefix_end(prefix)});
-  const auto all = std::make_shared<Sweep>();
+  const auto all = std::make_shared<InvalidationSweep>();
   all->left = groups.size();
   all->done = std::move(done);
-  // `step` holds only a weak pointer to its own Sweep, to avoid a reference cycle.
-  all->step = [this, weak = std::weak_ptr<Sweep>(all), verb = request.verb,
-               waits = request.waits](const PlaceRef& place) {
+  // `step` holds only a weak pointer to its own InvalidationSweep, to avoid a reference cycle.
+  all->step = [this, weak = std::weak_ptr<InvalidationSweep>(all), verb = request.verb,
+               waits = request.waits](const KeyLocationRef& place) {
     ask(place, {.verb = verb, .waits = waits},
         [place, all = weak.lock()](const Status& status, const HomeAnswer& answer,
-                                   const Origin& origin) {
+                                   const AnswerOrigin& origin) {
           all->count += answer.count;
           if (!status.ok()) {
             all->failure = status;
@@ -408,7 +407,8 @@ void HomeRegions::sweep(const Region& region, const HomeRequest& request, Durati
         });
   };
   for (const GroupId group : groups) {
-    all->step(std::make_shared<const Place>(Place{region, group, std::string(prefix), timeout}));
+    all->step(std::make_shared<const KeyLocation>(
+        KeyLocation{region, group, std::string(prefix), timeout}));
   }
 }
 

@@ -36,32 +36,32 @@ class HomeRegions {
   using HomeRequest = coherence::HomeRequest;
   // `answer` is the response of the key's group leader. After a read, its state is kValue if the
   // key has a value.
-  using Done = UniqueFunction<void(const Status&, const HomeAnswer& answer, const Origin&)>;
+  using Done = UniqueFunction<void(const Status&, const HomeAnswer& answer, const AnswerOrigin&)>;
 
   // A key with its region and group, shared by the steps of one call.
-  struct Place {
+  struct KeyLocation {
     Region region;
     GroupId group;
     std::string key;
     Duration timeout;
   };
-  using PlaceRef = std::shared_ptr<const Place>;
+  using KeyLocationRef = std::shared_ptr<const KeyLocation>;
 
   explicit HomeRegions(kv::Api& keys) : keys_(keys) {}
   HomeRegions(const HomeRegions&) = delete;
   HomeRegions& operator=(const HomeRegions&) = delete;
 
-  void set_front(coherence::Front& front) { front_ = &front; }
-  void set_backing(BackingKind kind, Backing& backing) {
+  void set_front(coherence::CacheFront& front) { front_ = &front; }
+  void set_backing(BackingKind kind, BackingStore& backing) {
     backings_[static_cast<size_t>(kind)] = &backing;
   }
-  [[nodiscard]] Backing* backing_of(const Region& region) const {
+  [[nodiscard]] BackingStore* backing_of(const Region& region) const {
     return backings_[static_cast<size_t>(region.settings.backing)];
   }
 
-  [[nodiscard]] PlaceRef place_of(const Region& region, std::string_view key,
-                                  Duration timeout) const;
-  void get(const PlaceRef& place, Done done);
+  [[nodiscard]] KeyLocationRef place_of(const Region& region, std::string_view key,
+                                        Duration timeout) const;
+  void get(const KeyLocationRef& place, Done done);
   struct Write {
     std::string_view value = {};
     Duration ttl = {};  // zero means no expiry
@@ -73,32 +73,32 @@ class HomeRegions {
     int overtaken = 0;       // retries so far because the store had seen a larger fencing number
   };
   // Writes or removes a value. `is_done` in the response says whether the condition held.
-  void write(const PlaceRef& place, const Write& write, Done done);
+  void write(const KeyLocationRef& place, const Write& write, Done done);
   // Requests the exclusive right to load a missing value. The request is denied while another
   // client holds that right.
-  void claim(const PlaceRef& place, Duration lease, Done done);
-  void release(const PlaceRef& place, uint64_t claim);
+  void claim(const KeyLocationRef& place, Duration lease, Done done);
+  void release(const KeyLocationRef& place, uint64_t claim);
   // Makes every group leader drop the cached values whose keys begin with `request.key`. One
   // request (kSweep or kDrain) drops only a limited number, so it is repeated until none are left.
   // The values in the backing store are not deleted.
   void sweep(const Region& region, const HomeRequest& request, Duration timeout, Done done);
 
  private:
-  void ask(const PlaceRef& place, HomeRequest request, Done done);
-  void load(const PlaceRef& place, int overtaken, Done done);
-  void write_home(const PlaceRef& place, const Write& write, Done done);
-  void create(const PlaceRef& place, const Write& write, Done done);
-  void create_claimed(const PlaceRef& place, const Write& write, Done done);
-  void save(const PlaceRef& place, const Write& write, Done done);
-  void save_claimed(const PlaceRef& place, const Write& write, uint64_t claim, Done done);
-  void save_again(const PlaceRef& place, const Write& write, uint64_t claim, Done done);
-  void end_claim(const PlaceRef& place, HomeRequest::Verb how, uint64_t claim,
+  void ask(const KeyLocationRef& place, HomeRequest request, Done done);
+  void load(const KeyLocationRef& place, int overtaken, Done done);
+  void write_home(const KeyLocationRef& place, const Write& write, Done done);
+  void create(const KeyLocationRef& place, const Write& write, Done done);
+  void create_claimed(const KeyLocationRef& place, const Write& write, Done done);
+  void save(const KeyLocationRef& place, const Write& write, Done done);
+  void save_claimed(const KeyLocationRef& place, const Write& write, uint64_t claim, Done done);
+  void save_again(const KeyLocationRef& place, const Write& write, uint64_t claim, Done done);
+  void end_claim(const KeyLocationRef& place, HomeRequest::Verb how, uint64_t claim,
                  const coherence::WriteId& once = {});
-  void keep(const PlaceRef& place, const Write& write, uint64_t claim, Done done);
+  void keep(const KeyLocationRef& place, const Write& write, uint64_t claim, Done done);
 
   kv::Api& keys_;
-  coherence::Front* front_ = nullptr;
-  std::array<Backing*, kBackingKinds> backings_ = {};
+  coherence::CacheFront* front_ = nullptr;
+  std::array<BackingStore*, kBackingKinds> backings_ = {};
   // A node that shuts down completes its open requests after this object has been destroyed.
   ObjectLifetime lifetime_;
 };

@@ -31,13 +31,13 @@ class AtHome : public ::testing::Test {
   template <class V, class Show>
   std::string ask(const V& verb, Show show, const CallOptions& options = {}) {
     std::string said = "nothing";
-    node->call(verb, options, [&](const Result<typename V::Answer>& answer, const Origin&) {
+    node->call(verb, options, [&](const Result<typename V::Answer>& answer, const AnswerOrigin&) {
       said = answer.ok() ? show(*answer) : std::string(row_of(answer.status().code()).name);
     });
     return said;
   }
   std::string configure(const Configure& wishes) {
-    return ask(wishes, [](const Configured& configured) {
+    return ask(wishes, [](const ConfigureResult& configured) {
       return std::string(configured.created ? "created" : "changed");
     });
   }
@@ -48,32 +48,33 @@ class AtHome : public ::testing::Test {
     });
   }
   std::string put(std::string_view region, std::string_view value, std::string_view key = "k") {
-    return ask(Put{region, key, value}, [](const Written&) { return std::string("stored"); });
+    return ask(Put{region, key, value}, [](const PutResult&) { return std::string("stored"); });
   }
   std::string cas(std::string_view region, std::string_view value, uint64_t expected) {
     return ask(Cas{region, "k", value, expected},
-               [](const Swapped& it) { return std::string(it.swapped ? "swapped" : "other"); });
+               [](const CasResult& it) { return std::string(it.swapped ? "swapped" : "other"); });
   }
   std::string remove(std::string_view region) {
     return ask(Delete{region, {"k"}},
-               [](const Counted& counted) { return std::to_string(counted.count); });
+               [](const CountResult& counted) { return std::to_string(counted.count); });
   }
   std::string load(std::string_view region) {
-    return ask(Load{region, "k"}, [this](const Loaded& loaded) {
+    return ask(Load{region, "k"}, [this](const LoadResult& loaded) {
       number = loaded.load.none() ? number : loaded.load;
       return loaded.found ? std::string(loaded.value) : loaded.load.none() ? "wait" : "load";
     });
   }
   std::string store(std::string_view region, std::string_view value) {
-    return ask(Store{region, "k", value, number},
-               [](const Written&) { return std::string("stored"); });
+    return ask(CompleteLoad{region, "k", value, number},
+               [](const PutResult&) { return std::string("stored"); });
   }
   // The removal may have to wait until values are saved.
   std::string drop(std::string_view region, bool force = false) {
     const auto said = std::make_shared<std::string>("waits");
-    node->call(Drop{region, force}, {}, [said](const Result<Removed>& answer, const Origin&) {
-      *said = answer.ok() ? "removed" : row_of(answer.status().code()).name;
-    });
+    node->call(Drop{region, force}, {},
+               [said](const Result<RemoveResult>& answer, const AnswerOrigin&) {
+                 *said = answer.ok() ? "removed" : row_of(answer.status().code()).name;
+               });
     pass(Duration::millis(20));
     front.advance();
     return *said;
@@ -90,7 +91,7 @@ class AtHome : public ::testing::Test {
   HomeFront front{cluster};
   FakeStore redis;
   Caches caches{cluster};
-  Follower follower{cluster};
+  LaggingCatalog follower{cluster};
   Caches far{follower};
   Caches* node = &caches;  // the node that the test sends requests to
   Instant polled = Instant() + Duration::seconds(1);
@@ -101,7 +102,7 @@ class AtHome : public ::testing::Test {
 TEST_F(AtHome, a_partly_written_batch_is_not_reported_as_refused) {
   const auto put_many = [this] {
     return ask(PutMany{"redis", {{"a", "1", {}}, {"b", "2", {}}}},
-               [](const Counted& counted) { return std::to_string(counted.count); });
+               [](const CountResult& counted) { return std::to_string(counted.count); });
   };
   redis.saves_max = redis.saves + 1;
   EXPECT_EQ(put_many(), "unknown_outcome");
@@ -155,7 +156,7 @@ TEST_F(AtHome, all_operations_behave_the_same_in_each_kind_of_cache_region) {
 
 TEST_F(AtHome, batch_and_prefix_operations_work) {
   for (const char* const region : {"plain", "redis", "later"}) {
-    const auto count = [](const Counted& counted) { return std::to_string(counted.count); };
+    const auto count = [](const CountResult& counted) { return std::to_string(counted.count); };
     EXPECT_EQ(ask(PutMany{region, {{"a1", "1", {}}, {"a2", "2", {}}, {"b", "3", {}}}}, count), "3");
     EXPECT_EQ(ask(GetMany{region, {"b", "none", "a1"}},
                   [](const Entries& entries) {
@@ -167,7 +168,7 @@ TEST_F(AtHome, batch_and_prefix_operations_work) {
                   }),
               "3-1");
   }
-  const auto count = [](const Counted& counted) { return std::to_string(counted.count); };
+  const auto count = [](const CountResult& counted) { return std::to_string(counted.count); };
   EXPECT_EQ(ask(Invalidate{"plain", "a"}, count), "2");
   EXPECT_EQ(get("plain", "a1"), "not_found");
   EXPECT_EQ(get("plain", "b"), "3");
@@ -184,9 +185,9 @@ TEST_F(AtHome, a_write_with_an_idempotency_key_is_done_once) {
     first.key = CommandKey::of(std::to_string(++keys));
     again.key = repeated(first.key, Duration::seconds(1));
   };
-  const auto version_of = [](const Written& written) { return std::to_string(written.version); };
-  const auto count = [](const Counted& counted) { return std::to_string(counted.count); };
-  const auto swapped = [](const Swapped& it) { return std::to_string(it.swapped); };
+  const auto version_of = [](const PutResult& written) { return std::to_string(written.version); };
+  const auto count = [](const CountResult& counted) { return std::to_string(counted.count); };
+  const auto swapped = [](const CasResult& it) { return std::to_string(it.swapped); };
   for (const char* const region : {"plain", "redis", "later"}) {
     SCOPED_TRACE(region);
     new_key();
@@ -220,7 +221,7 @@ TEST_F(AtHome, a_write_with_an_idempotency_key_is_done_once) {
 
 TEST_F(AtHome, a_failed_write_can_be_retried_with_the_same_idempotency_key) {
   const CallOptions options{.key = CommandKey::of("first")};
-  const auto stored = [](const Written&) { return std::string("stored"); };
+  const auto stored = [](const PutResult&) { return std::string("stored"); };
   redis.is_gone = true;
   EXPECT_EQ(ask(Put{"redis", "k", "1"}, stored, options), "unavailable");
   redis.is_gone = false;
@@ -230,7 +231,7 @@ TEST_F(AtHome, a_failed_write_can_be_retried_with_the_same_idempotency_key) {
 
 TEST_F(AtHome, idempotency_keys_are_remembered_for_ten_minutes) {
   const CallOptions options{.key = CommandKey::of("first")};
-  const auto stored = [](const Written&) { return std::string("stored"); };
+  const auto stored = [](const PutResult&) { return std::string("stored"); };
   const Put write{"plain", "k", "1"};
   EXPECT_EQ(ask(write, stored, options), "stored");
   EXPECT_EQ(put("plain", "2"), "stored");
@@ -243,7 +244,7 @@ TEST_F(AtHome, idempotency_keys_are_remembered_for_ten_minutes) {
 }
 
 TEST_F(AtHome, a_new_leader_refuses_a_retry_that_its_predecessor_may_have_applied) {
-  const auto stored = [](const Written&) { return std::string("stored"); };
+  const auto stored = [](const PutResult&) { return std::string("stored"); };
   for (const char* const region : {"plain", "redis", "later"}) {
     SCOPED_TRACE(region);
     const CommandKey key = CommandKey::of(region);
@@ -293,11 +294,12 @@ TEST_F(AtHome, reads_wait_while_the_store_is_written) {
   EXPECT_EQ(put("redis", "1"), "stored");
   redis.holds = true;
   std::string written;
-  caches.call(Put{"redis", "k", "2"}, {}, [&](const Result<Written>& answer, const Origin&) {
-    written = answer.ok() ? "stored" : "failed";
-  });
+  caches.call(Put{"redis", "k", "2"}, {},
+              [&](const Result<PutResult>& answer, const AnswerOrigin&) {
+                written = answer.ok() ? "stored" : "failed";
+              });
   std::string seen;
-  caches.call(Get{"redis", "k"}, {}, [&](const Result<Entry>& answer, const Origin&) {
+  caches.call(Get{"redis", "k"}, {}, [&](const Result<Entry>& answer, const AnswerOrigin&) {
     seen = answer.ok() ? std::string(answer->value) : "failed";
   });
   EXPECT_EQ(written + seen, "") << "the old value may be replaced already";
@@ -310,9 +312,10 @@ TEST_F(AtHome, reads_wait_while_the_store_is_written) {
 TEST_F(AtHome, a_delayed_write_to_the_backing_store_changes_nothing) {
   redis.holds = true;
   std::string first;
-  caches.call(Put{"redis", "k", "old"}, {}, [&](const Result<Written>& answer, const Origin&) {
-    first = answer.ok() ? "stored" : std::string(row_of(answer.status().code()).name);
-  });
+  caches.call(Put{"redis", "k", "old"}, {},
+              [&](const Result<PutResult>& answer, const AnswerOrigin&) {
+                first = answer.ok() ? "stored" : std::string(row_of(answer.status().code()).name);
+              });
   std::deque<UniqueFunction<void()>> delayed;
   delayed.swap(redis.held);
   redis.holds = false;
@@ -329,9 +332,10 @@ TEST_F(AtHome, a_backing_store_access_that_was_overtaken_is_retried) {
   redis.has_one_fence = true;
   redis.holds = true;
   std::string first;
-  caches.call(Put{"redis", "k", "1"}, {}, [&](const Result<Written>& answer, const Origin&) {
-    first = answer.ok() ? "stored" : std::string(row_of(answer.status().code()).name);
-  });
+  caches.call(Put{"redis", "k", "1"}, {},
+              [&](const Result<PutResult>& answer, const AnswerOrigin&) {
+                first = answer.ok() ? "stored" : std::string(row_of(answer.status().code()).name);
+              });
   std::deque<UniqueFunction<void()>> delayed;
   delayed.swap(redis.held);
   redis.holds = false;
@@ -527,9 +531,10 @@ TEST_F(AtHome, a_region_whose_values_cannot_be_saved_is_removed_only_by_force) {
 
 TEST_F(AtHome, clients_cannot_raise_the_write_back_fence_or_drop_its_keyspace) {
   Status status;
-  caches.keys().write(
-      kv::Put{.key = "k"}, {.fence = {kv::kCacheFences, "any", Token(9)}},
-      [&](const Result<kv::Written>& written, const Origin&) { status = written.status(); });
+  caches.keys().write(kv::Put{.key = "k"}, {.fence = {kv::kCacheFences, "any", Token(9)}},
+                      [&](const Result<kv::PutResult>& written, const AnswerOrigin&) {
+                        status = written.status();
+                      });
   EXPECT_EQ(status.code(), Code::kInvalidArgument);
   kv::Keyspaces(caches.keys(), cluster).drop("later", [&](const Status& said, const kv::Keyspace&) {
     status = said;
@@ -540,7 +545,7 @@ TEST_F(AtHome, clients_cannot_raise_the_write_back_fence_or_drop_its_keyspace) {
 TEST_F(AtHome, a_caller_that_may_only_write_cannot_read_by_loading) {
   const Caller writer("ada", {{.every_scope = true, .prefix = "", .rights = rights::kWrite}});
   EXPECT_EQ(put("plain", "secret"), "stored");
-  const auto show = [](const Loaded& loaded) { return std::string(loaded.value); };
+  const auto show = [](const LoadResult& loaded) { return std::string(loaded.value); };
   EXPECT_EQ(ask(Load{"plain", "k"}, show, {.caller = &writer}), "permission_denied");
 }
 
@@ -566,8 +571,9 @@ TEST_F(AtHome, a_caller_needs_the_rights_over_the_keys) {
   const Caller reader("ada", {{.prefix = "a", .rights = rights::kRead}});
   const auto code_of = [&](const auto& verb) {
     Code code = Code::kInternal;
-    caches.call(verb, {.caller = &reader},
-                [&code](const auto& answer, const Origin&) { code = answer.status().code(); });
+    caches.call(verb, {.caller = &reader}, [&code](const auto& answer, const AnswerOrigin&) {
+      code = answer.status().code();
+    });
     return code;
   };
   EXPECT_EQ(code_of(Get{"default", "a"}), Code::kNotFound);

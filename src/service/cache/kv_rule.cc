@@ -9,7 +9,7 @@
 namespace quorate::service::cache {
 namespace {
 
-using coherence::Keepable;
+using coherence::Cacheable;
 using coherence::TouchedLines;
 
 // Collects the keys that a command may write, so that their cached values can be invalidated.
@@ -18,9 +18,10 @@ class TouchedKeys {
   explicit TouchedKeys(TouchedLines& out) : out_(out) {}
 
   void operator()(const kv::Put& command) { add(command.keyspace, command.key); }
-  // kv::Run is a batch of Redis commands. Of the Redis databases, only database 0 can be cached.
-  // Commands on other databases are examined too, because they may move a key into database 0.
-  void operator()(const kv::Run& run) {
+  // kv::RedisBatch is a batch of Redis commands. Of the Redis databases, only database 0 can be
+  // cached. Commands on other databases are examined too, because they may move a key into database
+  // 0.
+  void operator()(const kv::RedisBatch& run) {
     std::vector<std::string_view> words;
     std::string error;
     redis::KeyUses uses;
@@ -39,7 +40,7 @@ class TouchedKeys {
       }
     }
   }
-  void operator()(const kv::Release& command) {
+  void operator()(const kv::AcknowledgePops& command) {
     out_.everything = out_.everything || command.gives_back;
   }
   void operator()(const kv::PutMany& command) {
@@ -61,9 +62,9 @@ class TouchedKeys {
   // Expiry needs no invalidation, because keepable() never lets a value be cached beyond its TTL.
   void operator()(const kv::ExpireDue&) {}
   // These commands change no value.
-  void operator()(const kv::Sweep&) {}
-  void operator()(const kv::Shrink&) {}
-  void operator()(const kv::Forget&) {}
+  void operator()(const kv::SweepDeleted&) {}
+  void operator()(const kv::SetEvictionTarget&) {}
+  void operator()(const kv::DropSubscriptions&) {}
   void operator()(const kv::RateLimit&) {}
   void operator()(const kv::SetKeyspace&) {}
   void operator()(const kv::SetCompression&) {}
@@ -97,7 +98,7 @@ void add_touched(std::string_view bytes, TouchedLines& touched) {
   }
 }
 
-std::optional<Keepable> keepable(const Hosted& machine, std::string_view bytes, Stamp now) {
+std::optional<Cacheable> keepable(const AnyMachine& machine, std::string_view bytes, Stamp now) {
   const kv::State* const state = typed<kv::State>(&machine);
   const Result<kv::Query> query = kv::decode_query(bytes);
   const kv::Get* const get = query.ok() ? std::get_if<kv::Get>(&*query) : nullptr;
@@ -107,13 +108,13 @@ std::optional<Keepable> keepable(const Hosted& machine, std::string_view bytes, 
   const Stamp expires = state->get_more({get->keyspace, get->key, false}, now).expires;
   // Subtract plain integers: a key may expire in the year 9999, which would overflow a Duration.
   const int64_t left = expires.micros() - now.micros();
-  const bool is_forever = left >= Keepable::kForever.micros();
-  return Keepable{line_of(get->keyspace, get->key),
-                  is_forever ? Keepable::kForever : Duration::micros(left)};
+  const bool is_forever = left >= Cacheable::kForever.micros();
+  return Cacheable{line_of(get->keyspace, get->key),
+                   is_forever ? Cacheable::kForever : Duration::micros(left)};
 }
 
 }  // namespace
 
-coherence::Rule kv_rule() { return {add_touched, keepable}; }
+coherence::CachingRule kv_rule() { return {add_touched, keepable}; }
 
 }  // namespace quorate::service::cache

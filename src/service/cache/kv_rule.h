@@ -16,6 +16,6 @@ namespace quorate::service::cache {
   return coherence::line_of_key(keyspace.value(), key);
 }
 
-[[nodiscard]] coherence::Rule kv_rule();
+[[nodiscard]] coherence::CachingRule kv_rule();
 
 }  // namespace quorate::service::cache

@@ -42,7 +42,7 @@ std::string touched_by(const kv::Command& command) {
 }
 
 std::string touched_by(const kv::Request& request) {
-  return touched_by(kv::Command(kv::Operations(request).run()));
+  return touched_by(kv::Command(kv::RedisTranslator(request).run()));
 }
 
 TEST(kv_invalidation, a_command_with_very_many_keys_invalidates_all_keys) {
@@ -51,7 +51,7 @@ TEST(kv_invalidation, a_command_with_very_many_keys_invalidates_all_keys) {
     words.front() = "DEL";
     std::string commands;
     redis::append_command(words, commands);
-    EXPECT_EQ(touched_by(kv::Run{.keyspace = kSpace, .commands = commands}),
+    EXPECT_EQ(touched_by(kv::RedisBatch{.keyspace = kSpace, .commands = commands}),
               keys == 100'000 ? "a" : "everything");
   }
 }
@@ -67,9 +67,9 @@ TEST(kv_invalidation, names_every_key_that_a_command_may_change) {
   std::string commands;
   redis::append_command(std::vector<std::string_view>{"GET", "b"}, commands);
   redis::append_command(std::vector<std::string_view>{"SUNIONSTORE", "a", "c"}, commands);
-  EXPECT_EQ(touched_by(kv::Run{.keyspace = kSpace, .commands = commands}), "a");
+  EXPECT_EQ(touched_by(kv::RedisBatch{.keyspace = kSpace, .commands = commands}), "a");
   redis::append_command(std::vector<std::string_view>{"KV.MPUT", "1", "d", "b"}, commands);
-  EXPECT_EQ(touched_by(kv::Run{.keyspace = kSpace, .commands = commands}), "ad");
+  EXPECT_EQ(touched_by(kv::RedisBatch{.keyspace = kSpace, .commands = commands}), "ad");
   EXPECT_EQ(touched_by(kv::Evict{.keyspace = kSpace, .keys = {"d"}}), "d");
   EXPECT_EQ(touched_by(kv::PutMany{.keyspace = kSpace, .items = {{"a", "1"}, {"c", "2"}}}), "ac");
   EXPECT_EQ(touched_by(kv::DeleteMany{.keyspace = kSpace, .keys = {"a", "b"}}), "ab");
@@ -97,24 +97,25 @@ TEST(kv_invalidation, a_get_is_cached_until_its_key_expires) {
     machine->apply(bytes, {now, Index(1)}, nullptr);
   };
   apply(kv::Put{.key = "a", .value = "1"});
-  apply(kv::Put{.key = "b", .value = "1", .lifetime = kv::Lifetime::lasting(Duration::seconds(5))});
-  const Stamp last = Stamp::from_micros(kv::Lifetime::kUntilMicrosMax);
-  apply(kv::Put{.key = "c", .value = "1", .lifetime = kv::Lifetime::until(last)});
+  apply(
+      kv::Put{.key = "b", .value = "1", .lifetime = kv::Expiration::lasting(Duration::seconds(5))});
+  const Stamp last = Stamp::from_micros(kv::Expiration::kUntilMicrosMax);
+  apply(kv::Put{.key = "c", .value = "1", .lifetime = kv::Expiration::until(last)});
   const auto left = [&](const kv::Query& query) -> int64_t {
     std::string bytes;
     kv::encode(query, bytes);
     const auto keepable = kv_rule().keepable(*machine, bytes, now + Duration::seconds(1));
     return keepable.has_value() ? keepable->left.millis() : -1;
   };
-  EXPECT_EQ(left(kv::Get{.key = "a"}), coherence::Keepable::kForever.millis());
+  EXPECT_EQ(left(kv::Get{.key = "a"}), coherence::Cacheable::kForever.millis());
   EXPECT_EQ(left(kv::Get{.key = "b"}), 4'000);
-  EXPECT_EQ(left(kv::Get{.key = "c"}), coherence::Keepable::kForever.millis());
-  EXPECT_EQ(left(kv::Get{.key = "none"}), coherence::Keepable::kForever.millis());
+  EXPECT_EQ(left(kv::Get{.key = "c"}), coherence::Cacheable::kForever.millis());
+  EXPECT_EQ(left(kv::Get{.key = "none"}), coherence::Cacheable::kForever.millis());
   EXPECT_EQ(left(kv::Scan{}), -1);
 }
 
 // A cluster of one group, whose Front records the requests that pass through it.
-class Cluster final : public Proposer, public coherence::Front {
+class Cluster final : public Proposer, public coherence::CacheFront {
  public:
   void propose(const state::Command& command, Done done) override {
     std::string answer;
@@ -130,11 +131,11 @@ class Cluster final : public Proposer, public coherence::Front {
   [[nodiscard]] uint32_t groups() const override { return 1; }
   [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return GroupId(1); }
 
-  void read(const coherence::Read& read, Done done) override {
+  void read(const coherence::CacheableRead& read, Done done) override {
     through_front.push_back(read.line);
     query(read.query, std::move(done));
   }
-  [[nodiscard]] bool hit(const coherence::Read&, std::string&) override { return false; }
+  [[nodiscard]] bool hit(const coherence::CacheableRead&, std::string&) override { return false; }
   void change(const state::Query&, Done) override {}
   [[nodiscard]] coherence::HomeStore& store() override { return store_; }
   void on_unsaved(UniqueFunction<void()>) override {}
@@ -142,7 +143,7 @@ class Cluster final : public Proposer, public coherence::Front {
   [[nodiscard]] bool holds(LineId) const override { return false; }
   [[nodiscard]] coherence::NodeStats stats() const override { return {}; }
 
-  std::unique_ptr<Hosted> machine = host<kv::State>();
+  std::unique_ptr<AnyMachine> machine = host<kv::State>();
   std::vector<LineId> through_front;
 
  private:
@@ -152,30 +153,31 @@ class Cluster final : public Proposer, public coherence::Front {
 
 TEST(reader, only_linearizable_key_reads_go_through_the_cache) {
   Cluster cluster;
-  Reader reader(cluster);
+  CachingProposer reader(cluster);
   reader.set_front(cluster);
   kv::Api keys(reader);
-  const auto ignore = [](const auto&, const Origin&) {};
+  const auto ignore = [](const auto&, const AnswerOrigin&) {};
   keys.write(kv::Put{.key = "a", .value = "1"}, {}, ignore);
   keys.get({.key = "a"}, {.mode = {Consistency::kEventual, {}}}, ignore);
   keys.scan({}, {}, ignore);
   EXPECT_TRUE(cluster.through_front.empty());
   std::string value;
-  keys.get({.key = "a"}, {},
-           [&](const Result<kv::Found>& found, const Origin&) { value = found->item.value; });
+  keys.get({.key = "a"}, {}, [&](const Result<kv::GetResult>& found, const AnswerOrigin&) {
+    value = found->item.value;
+  });
   EXPECT_EQ(value, "1");
   EXPECT_EQ(cluster.through_front, std::vector<LineId>{line_of({}, "a")});
 }
 
 TEST(reader, answers_many_keys_in_their_order) {
   Cluster cluster;
-  Reader reader(cluster);
+  CachingProposer reader(cluster);
   reader.set_front(cluster);
   kv::Api keys(reader);
-  keys.write(kv::Put{.key = "b", .value = "2"}, {}, [](const auto&, const Origin&) {});
+  keys.write(kv::Put{.key = "b", .value = "2"}, {}, [](const auto&, const AnswerOrigin&) {});
   std::string values;
   const kv::GetMany many{.keys = {"a", "b"}};
-  keys.get_many(many, {}, [&](const Result<kv::Items>& items, const Origin&) {
+  keys.get_many(many, {}, [&](const Result<kv::GetManyResult>& items, const AnswerOrigin&) {
     ASSERT_TRUE(items.ok()) << items.status().to_string();
     for (const kv::Item& item : items->items) {
       values += item.found() ? std::string(item.value) : "-";

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Moves: changes where a region (a named cache) stores its values. open() switches from the Raft
-// log to the memory of the group leaders, and close() switches back. Each group logs whether the
-// region is open, closing or closed (coherence/state.h). close() has three steps:
+// RegionMigrator: changes where a region (a named cache) stores its values. open() switches from
+// the Raft log to the memory of the group leaders, and close() switches back. Each group logs
+// whether the region is open, closing or closed (coherence/state.h). close() has three steps:
 //
 //   1. Every group marks the region as closing.
 //   2. Every leader saves its unsaved values to the backing store, and drops its values.
@@ -20,15 +20,15 @@
 
 namespace quorate::service::cache {
 
-class Moves {
+class RegionMigrator {
  public:
   using Done = UniqueFunction<void(const Status&)>;
 
   // `keys` and `homes` must outlive this object. No `done` callback runs after this object has been
   // destroyed.
-  Moves(kv::Api& keys, HomeRegions& homes) : keys_(keys), homes_(homes) {}
-  Moves(const Moves&) = delete;
-  Moves& operator=(const Moves&) = delete;
+  RegionMigrator(kv::Api& keys, HomeRegions& homes) : keys_(keys), homes_(homes) {}
+  RegionMigrator(const RegionMigrator&) = delete;
+  RegionMigrator& operator=(const RegionMigrator&) = delete;
 
   void open(const Region& region, Done done);
   // Switches the region from the leaders' memory back to the Raft log. It first waits for pending
@@ -37,7 +37,7 @@ class Moves {
 
  private:
   void drain(const Region& region, bool force, Done done);
-  void tell_groups(const Region& region, coherence::Place::Stage stage, Done done);
+  void tell_groups(const Region& region, coherence::RegionEpoch::RegionStage stage, Done done);
 
   kv::Api& keys_;
   HomeRegions& homes_;

@@ -15,16 +15,16 @@
 namespace quorate::service::cache {
 namespace {
 
-coherence::Read read_of(const state::Query& query, const kv::Get& get) {
+coherence::CacheableRead read_of(const state::Query& query, const kv::Get& get) {
   return {query, line_of(get.keyspace, get.key), get.keyspace.value()};
 }
 
 // Runs a GetMany as one Get per key, so that each can be served from this node's cache, and
 // combines the results.
-class Gathering final : public ManyReads, public std::enable_shared_from_this<Gathering> {
+class GetManyFanOut final : public ManyReads, public std::enable_shared_from_this<GetManyFanOut> {
  public:
   // REQUIRES: `query` is a GetMany with `keys` keys.
-  Gathering(coherence::Front& front, const state::Query& query, size_t keys, Done done)
+  GetManyFanOut(coherence::CacheFront& front, const state::Query& query, size_t keys, Done done)
       : ManyReads(keys), front_(front), query_(query), body_(query.body), done_(std::move(done)) {
     std::string_view bytes = body_;
     routing_ = take_routing(bytes);
@@ -43,7 +43,7 @@ class Gathering final : public ManyReads, public std::enable_shared_from_this<Ga
     single.body = body;
     front_.read(read_of(single, each), [all = shared_from_this(), at](const Status& status,
                                                                       std::string_view answer,
-                                                                      const Origin& origin) {
+                                                                      const AnswerOrigin& origin) {
       const bool is_refused = status.ok() && code_of(answer) == Code::kUnavailable;
       if (all->add_result(is_refused ? Status(Reason::kSettingsChanged) : status, answer.size())) {
         all->answers_[at] = answer;
@@ -57,10 +57,10 @@ class Gathering final : public ManyReads, public std::enable_shared_from_this<Ga
       done_(failure, {}, origin_);
       return;
     }
-    kv::Items items;
+    kv::GetManyResult items;
     for (const std::string& answer : answers_) {
       const kv::Answer each = failure.ok() ? kv::decode_answer(answer) : kv::Answer(Status());
-      const auto* const found = std::get_if<kv::Found>(&each);
+      const auto* const found = std::get_if<kv::GetResult>(&each);
       items.items.push_back(found == nullptr ? kv::Item() : found->item);
     }
     std::string whole;
@@ -68,19 +68,19 @@ class Gathering final : public ManyReads, public std::enable_shared_from_this<Ga
     done_(Status(), whole, origin_);
   }
 
-  coherence::Front& front_;
+  coherence::CacheFront& front_;
   state::Query query_;
   const std::string body_;  // the keys of many_ point into it
-  Routing routing_;
+  RoutingHeader routing_;
   kv::GetMany many_;
   std::vector<std::string> answers_;
-  Origin origin_;
+  AnswerOrigin origin_;
   Done done_;
 };
 
 }  // namespace
 
-void Reader::query(const state::Query& query, Done done) {
+void CachingProposer::query(const state::Query& query, Done done) {
   if (front_ == nullptr || query.service != ServiceId::kKv ||
       query.mode.consistency != Consistency::kLinearizable) {
     return cluster_.query(query, std::move(done));
@@ -94,7 +94,7 @@ void Reader::query(const state::Query& query, Done done) {
   if (many == nullptr) {
     return cluster_.query(query, std::move(done));
   }
-  std::make_shared<Gathering>(*front_, query, many->keys.size(), std::move(done))->go_on();
+  std::make_shared<GetManyFanOut>(*front_, query, many->keys.size(), std::move(done))->go_on();
 }
 
 namespace {
@@ -103,37 +103,37 @@ using coherence::HomeAnswer;
 
 // A cache value that is not in the Raft log comes from its group's leader (its "home"), as an
 // encoded HomeAnswer. Replaces such a response in `answer` with just the value.
-Peeked value_at_home(std::string& answer) {
+PeekResult value_at_home(std::string& answer) {
   const Result<HomeAnswer> found = coherence::decode_home_answer(answer);
   if (!found.ok()) {
-    return Peeked::kNothing;
+    return PeekResult::kNothing;
   }
   const bool has_value = found->state == HomeAnswer::State::kValue;
   answer.erase(0, answer.size() - found->value.size());
-  return has_value ? Peeked::kFound : Peeked::kAbsent;
+  return has_value ? PeekResult::kFound : PeekResult::kAbsent;
 }
 
-Peeked value_of_key(std::string& answer) {
+PeekResult value_of_key(std::string& answer) {
   const kv::Answer decoded = kv::decode_answer(answer);
-  const auto* const found = std::get_if<kv::Found>(&decoded);
+  const auto* const found = std::get_if<kv::GetResult>(&decoded);
   const auto* const refusal = std::get_if<Status>(&decoded);
   if (refusal != nullptr && refusal->code() != Code::kNotFound) {
-    return Peeked::kNothing;  // e.g. the key is a hash; a normal read reports the error
+    return PeekResult::kNothing;  // e.g. the key is a hash; a normal read reports the error
   }
   if (found == nullptr || !found->item.found() || found->item.value == kLoadingMark) {
-    return Peeked::kAbsent;
+    return PeekResult::kAbsent;
   }
   const std::string_view value = found->item.value;
   const auto at = static_cast<size_t>(value.data() - answer.data());
   answer.resize(at + value.size());
   answer.erase(0, at);
-  return Peeked::kFound;
+  return PeekResult::kFound;
 }
 
 }  // namespace
 
-Peeked peek(coherence::Front& front, const Region& region, std::string_view key,
-            std::string& scratch, std::string& value) {
+PeekResult peek(coherence::CacheFront& front, const Region& region, std::string_view key,
+                std::string& scratch, std::string& value) {
   const bool is_at_home = region.settings.is_at_home();
   const uint32_t number = region.keyspace.value();
   scratch.clear();
@@ -144,12 +144,12 @@ Peeked peek(coherence::Front& front, const Region& region, std::string_view key,
     begin_routed(region.routing(), scratch);
     kv::encode(kv::Get{region.keyspace, key}, scratch);
   }
-  coherence::Read read;
+  coherence::CacheableRead read;
   read.query.body = scratch;
   read.line = coherence::line_of_key(number, key);
   read.region = number;
   if (!front.hit(read, value)) {
-    return Peeked::kNothing;
+    return PeekResult::kNothing;
   }
   if (is_at_home) {
     return value_at_home(value);

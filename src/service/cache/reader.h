@@ -1,13 +1,14 @@
 // SPDX-License-Identifier: Apache-2.0
-// Reader: a Proposer that sends linearizable reads of single keys through this node's cache, and
-// everything else to the cluster. An API that sends its requests through a Reader needs no caching
-// code of its own:
+// CachingProposer: a Proposer that sends linearizable reads of single keys through this node's
+// cache, and everything else to the cluster. An API that sends its requests through a
+// CachingProposer needs no caching code of its own:
 //
-//   kv::Api --Get--> Reader --> coherence::Front      from memory, or the group's leader
-//           --rest-> Reader --> Proposer              unchanged
+//   kv::Api --Get--> CachingProposer --> coherence::CacheFront      from memory, or the group's
+//   leader
+//           --rest-> CachingProposer --> Proposer              unchanged
 //
 // A GetMany becomes one read per key. Everything runs on one loop. The Proposer and the Front must
-// outlive the Reader.
+// outlive the CachingProposer.
 #pragma once
 
 #include <cstddef>
@@ -87,12 +88,12 @@ class ManyReads {
   Status failure_ = {};
 };
 
-class Reader final : public Proposer {
+class CachingProposer final : public Proposer {
  public:
-  explicit Reader(Proposer& cluster) : cluster_(cluster) {}
+  explicit CachingProposer(Proposer& cluster) : cluster_(cluster) {}
 
   // Sets this node's cache. Without a cache, every read goes to the cluster.
-  void set_front(coherence::Front& front) { front_ = &front; }
+  void set_front(coherence::CacheFront& front) { front_ = &front; }
 
   void propose(const state::Command& command, Done done) override {
     cluster_.propose(command, std::move(done));
@@ -123,13 +124,13 @@ class Reader final : public Proposer {
 
  private:
   Proposer& cluster_;
-  coherence::Front* front_ = nullptr;
+  coherence::CacheFront* front_ = nullptr;
 };
 
 // The result of peek(). That function reads only this node's cache, and may be called on any thread
 // of a program that embeds the node. A value that it finds is never stale.
 
-enum class Peeked : uint8_t {
+enum class PeekResult : uint8_t {
   kNothing,  // not cached: ask Caches instead
   kAbsent,   // there is no value
   kFound,
@@ -137,7 +138,7 @@ enum class Peeked : uint8_t {
 
 // Looks the key up in this node's cache, and sets `value` if it is found. `scratch` is a buffer for
 // the request, so that a hit needs no allocation.
-[[nodiscard]] Peeked peek(coherence::Front& front, const Region& region, std::string_view key,
-                          std::string& scratch, std::string& value);
+[[nodiscard]] PeekResult peek(coherence::CacheFront& front, const Region& region,
+                              std::string_view key, std::string& scratch, std::string& value);
 
 }  // namespace quorate::service::cache

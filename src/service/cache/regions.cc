@@ -17,13 +17,14 @@ constexpr char kNoRegion[] = "db1 to db15 are Redis databases, which cannot be c
 
 constexpr char kSettingsVersion = 2;
 
-Region region_of(const std::string& name, kv::KeyspaceId keyspace, const meta::Object& object) {
+Region region_of(const std::string& name, kv::KeyspaceId keyspace,
+                 const meta::CatalogObject& object) {
   const Result<Settings> settings = decode_settings(object.options);
   return {keyspace, settings.ok() ? *settings : Settings(), name,
           static_cast<uint64_t>(object.created_at.micros()), object.id};
 }
 
-const meta::Object* object_in(const meta::Answer& answer) {
+const meta::CatalogObject* object_in(const meta::Answer& answer) {
   const auto* const found = answer.ok() ? std::get_if<meta::ObjectFound>(&*answer) : nullptr;
   if (found == nullptr) {
     return nullptr;
@@ -128,11 +129,11 @@ const Region* Regions::find_here(std::string_view name) {
 
 Region Regions::here(const std::string& name, kv::KeyspaceId keyspace) const {
   const meta::State* const state = typed<meta::State>(catalogue().machine);
-  std::optional<meta::Object> object;
+  std::optional<meta::CatalogObject> object;
   if (state != nullptr) {
     object = state->object(ServiceId::kCache, name);
   }
-  return region_of(name, keyspace, object.value_or(meta::Object()));
+  return region_of(name, keyspace, object.value_or(meta::CatalogObject()));
 }
 
 void Regions::fetch(const std::string& name, kv::KeyspaceId keyspace, Found found,
@@ -140,15 +141,15 @@ void Regions::fetch(const std::string& name, kv::KeyspaceId keyspace, Found foun
   meta_.query(
       meta::GetObject{ServiceId::kCache, name}, {},
       [name, keyspace, alive = lifetime_.observe(), found = std::move(found)](
-          const meta::Answer& answer, const Origin&) mutable {
-        const meta::Object* const object = object_in(answer);
+          const meta::Answer& answer, const AnswerOrigin&) mutable {
+        const meta::CatalogObject* const object = object_in(answer);
         if (!alive) {
           return;
         }
         if (object == nullptr && answer.status().code() != Code::kNotFound) {
           return found(answer.status(), {});
         }
-        found({}, region_of(name, keyspace, object == nullptr ? meta::Object() : *object));
+        found({}, region_of(name, keyspace, object == nullptr ? meta::CatalogObject() : *object));
       },
       is_internal);
 }
@@ -278,7 +279,7 @@ void Regions::configure(const Configure& verb, Configured done) {
   });
 }
 
-void Regions::change(const Wishes& wishes, kv::KeyspaceId keyspace, Configured done) {
+void Regions::change(const SettingsUpdate& wishes, kv::KeyspaceId keyspace, Configured done) {
   fetch(std::string((*wishes)->region), keyspace,
         [this, wishes, done = std::move(done)](const Status& read, const Region& before) mutable {
           const bool is_new = before.object == 0;
@@ -308,8 +309,8 @@ void Regions::write(const Region& before, const Settings& settings, Found writte
           ? meta::Command(meta::CreateObject{ServiceId::kCache, before.name, 1, change.options})
           : meta::Command(change);
   meta_.apply(command, [before, alive = lifetime_.observe(), written = std::move(written)](
-                           const meta::Answer& answer, const Origin&) mutable {
-    const meta::Object* const object = object_in(answer);
+                           const meta::Answer& answer, const AnswerOrigin&) mutable {
+    const meta::CatalogObject* const object = object_in(answer);
     if (alive) {
       written(answer.status(),
               object == nullptr ? Region() : region_of(before.name, before.keyspace, *object));
@@ -321,7 +322,7 @@ void Regions::list(const ListSettings& verb, ReadMode mode, Listed listed) {
   constexpr uint32_t kPageMax = 100;
   meta_.query(
       meta::ListObjects{ServiceId::kCache, std::string(verb.after), kPageMax}, mode,
-      [listed = std::move(listed)](const meta::Answer& answer, const Origin& origin) mutable {
+      [listed = std::move(listed)](const meta::Answer& answer, const AnswerOrigin& origin) mutable {
         const auto* const found = answer.ok() ? std::get_if<meta::ObjectList>(&*answer) : nullptr;
         if (found == nullptr) {
           listed(answer.status(), origin);
@@ -329,7 +330,7 @@ void Regions::list(const ListSettings& verb, ReadMode mode, Listed listed) {
         }
         std::deque<Settings> kept;  // the page points into these
         SettingsPage page{.more = found->more};
-        for (const meta::Object& object : found->objects) {
+        for (const meta::CatalogObject& object : found->objects) {
           Result<Settings> settings = decode_settings(object.options);
           if (!settings.ok()) {
             listed(settings.status(), origin);
@@ -388,7 +389,7 @@ void Regions::remove(const Region& region, bool force, Configured done) {
     change.remove = true;
     meta_.apply(change,
                 [is_leaving = region.settings.is_leaving, alive = lifetime_.observe(),
-                 done = std::move(done)](const meta::Answer& answer, const Origin&) mutable {
+                 done = std::move(done)](const meta::Answer& answer, const AnswerOrigin&) mutable {
                   // Any node may finish the removal. If another node was faster, that counts as
                   // success.
                   const Code code = answer.status().code();

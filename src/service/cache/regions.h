@@ -34,7 +34,7 @@ namespace quorate::service::cache {
 struct Settings {
   uint64_t entries_max = coherence::RegionOptions().entries_max;
   uint64_t bytes_max = coherence::RegionOptions().bytes_max;
-  coherence::Eviction eviction = coherence::Eviction::kS3Fifo;
+  coherence::EvictionPolicy eviction = coherence::EvictionPolicy::kS3Fifo;
   Duration ttl = {};  // zero means no expiry
   BackingKind backing = BackingKind::kKeyspace;
   std::string redis = {};    // the address of the server
@@ -72,10 +72,12 @@ struct Region {
   // sender with stale settings. Stale settings only matter if they point to the wrong storage, so
   // all regions whose writes go directly through the Raft log use zero.
   [[nodiscard]] uint64_t epoch() const { return settings.is_at_home() ? object : 0; }
-  [[nodiscard]] Routing routing() const { return {ServiceId::kCache, keyspace.value(), epoch()}; }
+  [[nodiscard]] RoutingHeader routing() const {
+    return {ServiceId::kCache, keyspace.value(), epoch()};
+  }
 };
 
-class Moves;
+class RegionMigrator;
 
 class Regions {
  public:
@@ -83,13 +85,13 @@ class Regions {
   using Configured = UniqueFunction<void(const Status&, bool created)>;
 
   // `cluster`, `keyspaces` and `moves` must outlive this object and every call.
-  Regions(Proposer& cluster, kv::Keyspaces& keyspaces, Moves& moves)
+  Regions(Proposer& cluster, kv::Keyspaces& keyspaces, RegionMigrator& moves)
       : cluster_(cluster), keyspaces_(keyspaces), moves_(moves), meta_(cluster) {}
   Regions(const Regions&) = delete;
   Regions& operator=(const Regions&) = delete;
 
   // Sets this node's in-memory cache. Regions passes the size limits of each region to that cache.
-  void set_front(coherence::Front& front) { front_ = &front; }
+  void set_front(coherence::CacheFront& front) { front_ = &front; }
 
   // Looks up a region and passes it to `found`. The status is kNotFound if no keyspace has this
   // name. If this node already knows the region, `found` runs before find() returns.
@@ -117,7 +119,7 @@ class Regions {
   // missing, with one partition in each group.
   void configure(const Configure& verb, Configured done);
   // Returns the regions that have settings. The page is valid while `listed` runs.
-  using Listed = UniqueFunction<void(const Result<SettingsPage>&, const Origin&)>;
+  using Listed = UniqueFunction<void(const Result<SettingsPage>&, const AnswerOrigin&)>;
   void list(const ListSettings& verb, ReadMode mode, Listed listed);
   // Removes the region's settings. Fails with kNotFound if it has none.
   void drop(const Drop& verb, Configured done);
@@ -136,17 +138,17 @@ class Regions {
   void refresh(const std::string& name, kv::KeyspaceId keyspace);
   void tell_found(const std::string& name, const Status& status, const Region& region);
   void keep(const Region& region);
-  using Wishes = std::shared_ptr<const OwnedVerb<Configure>>;
-  void change(const Wishes& wishes, kv::KeyspaceId keyspace, Configured done);
+  using SettingsUpdate = std::shared_ptr<const OwnedVerb<Configure>>;
+  void change(const SettingsUpdate& wishes, kv::KeyspaceId keyspace, Configured done);
   // Stores `settings` if the region's current settings are still those in `before`
   // (compare-and-swap).
   void write(const Region& before, const Settings& settings, Found written);
   void remove(const Region& region, bool force, Configured done);
 
   Proposer& cluster_;
-  coherence::Front* front_ = nullptr;
+  coherence::CacheFront* front_ = nullptr;
   kv::Keyspaces& keyspaces_;
-  Moves& moves_;
+  RegionMigrator& moves_;
   meta::Api meta_;
   // The regions looked up so far, by name. Their settings come from the meta group, so the map is
   // cleared when that group's local replica advances beyond the index known_at_.

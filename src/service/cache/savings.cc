@@ -22,7 +22,7 @@ constexpr std::string_view kSavingWork = "cache_save";
 
 }  // namespace
 
-void Savings::set_front(coherence::Front& front) {
+void WriteBackFlusher::set_front(coherence::CacheFront& front) {
   front_ = &front;
   front.on_unsaved([this] {
     const bool is_asleep = next_ == Instant::never();
@@ -35,7 +35,7 @@ void Savings::set_front(coherence::Front& front) {
   });
 }
 
-void Savings::hurry() {
+void WriteBackFlusher::hurry() {
   hurries_ = true;
   next_ = Instant();
   if (wake_) {
@@ -43,13 +43,13 @@ void Savings::hurry() {
   }
 }
 
-void Savings::poll(Instant now) {
+void WriteBackFlusher::poll(Instant now) {
   if (now < next_ || front_ == nullptr) {
     return;
   }
   now_ = now;
   std::erase_if(paused_until_, [now](const auto& pause) { return pause.second <= now; });
-  for (const Unsaved& write : front_->store().take_orphans()) {
+  for (const DirtyValue& write : front_->store().take_orphans()) {
     save_orphan(write, kOrphanTries);
   }
   for (const auto& [number, name, epoch] : front_->store().unsaved_regions()) {
@@ -72,8 +72,8 @@ void Savings::poll(Instant now) {
   }
 }
 
-void Savings::save_region(const Region& region) {
-  const Backing* const backing = homes_.backing_of(region);
+void WriteBackFlusher::save_region(const Region& region) {
+  const BackingStore* const backing = homes_.backing_of(region);
   const Stamp now = regions_.now();
   const Stamp old = hurries_ || region.settings.is_leaving ? now : now - region.settings.write_back;
   if (backing == nullptr) {
@@ -82,40 +82,41 @@ void Savings::save_region(const Region& region) {
   const uint32_t number = region.keyspace.value();
   const size_t in_flight = in_flight_.contains(number) ? in_flight_.at(number) : 0;
   const size_t room = kSavesInFlightMax - std::min(in_flight, kSavesInFlightMax);
-  for (const Unsaved& write :
+  for (const DirtyValue& write :
        front_->store().take_unsaved(number, old, std::min(room, kSavedTogether))) {
     save(region, write,
          lifetime_.guard([this, write](const Status& status, bool) { note(write, status); }));
   }
 }
 
-void Savings::note(const Unsaved& write, const Status& status) {
-  using Saving = coherence::HomeStore::Saving;
+void WriteBackFlusher::note(const DirtyValue& write, const Status& status) {
+  using WriteBackOutcome = coherence::HomeStore::WriteBackOutcome;
   if (status.ok()) {
-    return front_->store().saved(write, Saving::kSaved);
+    return front_->store().saved(write, WriteBackOutcome::kSaved);
   }
   // kPreconditionFailed is not a lasting rejection. It only means that the store has seen a larger
   // fencing number, and the next attempt uses a new number.
-  const bool is_refused =
-      status.code() == Code::kResourceExhausted ||
-      (row_of(status.code()).retry == Retry::kNo && status.code() != Code::kPreconditionFailed);
+  const bool is_refused = status.code() == Code::kResourceExhausted ||
+                          (row_of(status.code()).retry == RetrySafety::kNo &&
+                           status.code() != Code::kPreconditionFailed);
   if (is_refused) {
     paused_until_[write.region] = now_ + kPauseAfterRefusal;
   }
   node_.note_retry(kSavingWork,
                    status.saying("region " + write.region_name + ": " + status.message()));
-  front_->store().saved(write, is_refused ? Saving::kRefused : Saving::kFailed, status.message());
+  front_->store().saved(write, is_refused ? WriteBackOutcome::kRefused : WriteBackOutcome::kFailed,
+                        status.message());
 }
 
 // Saves a write-back value that was still dirty when this node lost the group's leadership. To
 // leave time for that, the new leader waits for one cache lease period before it accesses the
 // backing store. After that access, the store rejects this node's older fencing number, and the
 // value is lost.
-void Savings::save_orphan(const Unsaved& write, int tries_left) {
+void WriteBackFlusher::save_orphan(const DirtyValue& write, int tries_left) {
   regions_.find_since(
       write.region_name, write.epoch,
       lifetime_.guard([this, write, tries_left](const Status& status, const Region& region) {
-        if (!status.ok() && row_of(status.code()).retry != Retry::kNo && tries_left > 1) {
+        if (!status.ok() && row_of(status.code()).retry != RetrySafety::kNo && tries_left > 1) {
           return save_orphan(write, tries_left - 1);
         }
         if (!status.ok() || homes_.backing_of(region) == nullptr) {
@@ -125,7 +126,7 @@ void Savings::save_orphan(const Unsaved& write, int tries_left) {
           if (saved.ok()) {
             return;
           }
-          if (row_of(saved.code()).retry != Retry::kNo && tries_left > 1) {
+          if (row_of(saved.code()).retry != RetrySafety::kNo && tries_left > 1) {
             save_orphan(write, tries_left - 1);
           } else {
             front_->store().lost();
@@ -134,7 +135,8 @@ void Savings::save_orphan(const Unsaved& write, int tries_left) {
       }));
 }
 
-void Savings::save(const Region& region, const Unsaved& write, Backing::Saved done) {
+void WriteBackFlusher::save(const Region& region, const DirtyValue& write,
+                            BackingStore::Saved done) {
   // Reject the write if the region's settings have changed since it was made, because it may be
   // meant for another backing store. This only happens on a leader that has not yet noticed that it
   // was deposed.

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Savings: writes the unsaved (dirty) values of write-back cache regions to their backing stores.
-// Each node does this for the groups that it leads. When it loses the leadership of a group, it
-// makes a last attempt to save that group's values.
+// WriteBackFlusher: writes the unsaved (dirty) values of write-back cache regions to their backing
+// stores. Each node does this for the groups that it leads. When it loses the leadership of a
+// group, it makes a last attempt to save that group's values.
 #pragma once
 
 #include <cstddef>
@@ -16,14 +16,14 @@
 
 namespace quorate::service::cache {
 
-class Savings final : public Polled {
+class WriteBackFlusher final : public Polled {
  public:
-  Savings(Proposer& node, Regions& regions, HomeRegions& homes)
+  WriteBackFlusher(Proposer& node, Regions& regions, HomeRegions& homes)
       : node_(node), regions_(regions), homes_(homes) {}
-  Savings(const Savings&) = delete;
-  Savings& operator=(const Savings&) = delete;
+  WriteBackFlusher(const WriteBackFlusher&) = delete;
+  WriteBackFlusher& operator=(const WriteBackFlusher&) = delete;
 
-  void set_front(coherence::Front& front);
+  void set_front(coherence::CacheFront& front);
   // Called when the node is about to stop. From then on, dirty values are saved without delay.
   void hurry();
   [[nodiscard]] bool is_done() const {
@@ -34,17 +34,17 @@ class Savings final : public Polled {
   void on_wait(UniqueFunction<void()> wake) override { wake_ = std::move(wake); }
 
  private:
-  using Unsaved = coherence::HomeStore::Unsaved;
+  using DirtyValue = coherence::HomeStore::DirtyValue;
 
   void save_region(const Region& region);
-  void note(const Unsaved& write, const Status& status);
-  void save_orphan(const Unsaved& write, int tries_left);
-  void save(const Region& region, const Unsaved& write, Backing::Saved done);
+  void note(const DirtyValue& write, const Status& status);
+  void save_orphan(const DirtyValue& write, int tries_left);
+  void save(const Region& region, const DirtyValue& write, BackingStore::Saved done);
 
   Proposer& node_;
   Regions& regions_;
   HomeRegions& homes_;
-  coherence::Front* front_ = nullptr;
+  coherence::CacheFront* front_ = nullptr;
   UniqueFunction<void()> wake_;
   Instant next_ = Instant::never();
   Instant now_;                               // the time of the last poll

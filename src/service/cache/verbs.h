@@ -39,7 +39,7 @@ inline constexpr Rule kTtl = {
 // Access to a cached value requires the same rights as access to its key in the region's keyspace.
 // That keyspace is known only after the region has been looked up, so a request's need() is called
 // twice. In the call before the lookup, `needs` has no key() or prefix() method, and these helpers
-// do nothing. In the call after it, `needs` is a KeyNeeds, which checks the rights.
+// do nothing. In the call after it, `needs` is a KeyPermissions, which checks the rights.
 inline void need_key(auto& needs, int wanted, std::string_view key) {
   if constexpr (requires { needs.key(wanted, key); }) {
     needs.key(wanted, key);
@@ -54,7 +54,7 @@ inline void need_prefix(auto& needs, int wanted, std::string_view prefix) {
 // ---- values -------------------------------------------------------------------------------------
 
 struct Put {
-  using Answer = Written;
+  using Answer = PutResult;
   static constexpr Verb kVerb = {
       .name = "put",
       .text = "Store a value. Once the request has succeeded, no node serves the old value.",
@@ -76,7 +76,7 @@ struct Put {
 };
 
 struct Delete {
-  using Answer = Counted;
+  using Answer = CountResult;
   static constexpr Verb kVerb = {.name = "delete",
                                  .text = "Delete values. Keys without a value are ignored.",
                                  .http = "POST /v1/caches/{region}/delete",
@@ -97,7 +97,7 @@ struct Delete {
 };
 
 struct Cas {
-  using Answer = Swapped;
+  using Answer = CasResult;
   static constexpr Verb kVerb = {
       .name = "cas",
       .text = "Compare and swap: store the value if the key still has this version.",
@@ -127,7 +127,7 @@ struct Cas {
 // Several independent compare-and-swap operations. Each key has its own condition and its own
 // result.
 struct CasMany {
-  using Answer = SwappedMany;
+  using Answer = CasManyResult;
   static constexpr Verb kVerb = {.name = "cas_many",
                                  .text = "Compare and swap many keys, each independently.",
                                  .http = "POST /v1/caches/{region}/cas_many",
@@ -163,7 +163,7 @@ struct CasMany {
 };
 
 struct PutMany {
-  using Answer = Counted;
+  using Answer = CountResult;
   static constexpr Verb kVerb = {.name = "put_many",
                                  .text = "Store many values.",
                                  .http = "POST /v1/caches/{region}/put_many",
@@ -198,9 +198,9 @@ struct PutMany {
 };
 
 // Returns the cached value. On a miss, gives the caller the exclusive right to fetch the value from
-// its source and to Store it, which prevents a cache stampede.
+// its source and to CompleteLoad it, which prevents a cache stampede.
 struct Load {
-  using Answer = Loaded;
+  using Answer = LoadResult;
   static constexpr Verb kVerb = {
       .name = "load",
       .text =
@@ -220,15 +220,15 @@ struct Load {
     io("lease", self.lease, kLease);
   }
   // Returns true if another client is loading the value, so that the caller has to wait.
-  [[nodiscard]] static bool is_empty(const Loaded& answer) {
+  [[nodiscard]] static bool is_empty(const LoadResult& answer) {
     return !answer.found && answer.load.none();
   }
   void need(auto& needs) const { need_key(needs, rights::kRead | rights::kWrite, key); }
   bool operator==(const Load&) const = default;
 };
 
-struct Store {
-  using Answer = Written;
+struct CompleteLoad {
+  using Answer = PutResult;
   static constexpr Verb kVerb = {
       .name = "store",
       .text =
@@ -252,11 +252,11 @@ struct Store {
     io("ttl", self.ttl, kTtl);
   }
   void need(auto& needs) const { need_key(needs, rights::kWrite, key); }
-  bool operator==(const Store&) const = default;
+  bool operator==(const CompleteLoad&) const = default;
 };
 
 struct Invalidate {
-  using Answer = Counted;
+  using Answer = CountResult;
   static constexpr Verb kVerb = {.name = "invalidate",
                                  .text = "Delete all values whose keys begin with a prefix.",
                                  .rights = rights::kWrite | rights::kDangerous,
@@ -329,7 +329,7 @@ inline constexpr Rule kOwnRegion = {.min = 1,
 inline void need_all_regions(auto& needs) { needs.name(rights::kAdmin, ""); }
 
 struct Configure {
-  using Answer = Configured;
+  using Answer = ConfigureResult;
   static constexpr Verb kVerb = {
       .name = "configure",
       .text = "Create a region, or change its settings. Omitted settings are unchanged.",
@@ -372,7 +372,7 @@ struct Configure {
   std::string_view region = {};
   std::optional<uint64_t> entries_max = {};
   std::optional<uint64_t> bytes_max = {};
-  std::optional<coherence::Eviction> eviction = {};
+  std::optional<coherence::EvictionPolicy> eviction = {};
   std::optional<Duration> ttl = {};
   std::optional<BackingKind> backing = {};
   std::optional<std::string_view> redis = {};
@@ -392,7 +392,7 @@ struct Configure {
 };
 
 struct Drop {
-  using Answer = Removed;
+  using Answer = RemoveResult;
   static constexpr Verb kVerb = {
       .name = "drop",
       .text = "Remove the settings of a region. Its keyspace and its saved values are kept.",
@@ -441,8 +441,8 @@ struct ListSettings {
   bool operator==(const ListSettings&) const = default;
 };
 
-using Command =
-    std::variant<Put, Delete, Cas, PutMany, Load, Store, Invalidate, Configure, Drop, CasMany>;
+using Command = std::variant<Put, Delete, Cas, PutMany, Load, CompleteLoad, Invalidate, Configure,
+                             Drop, CasMany>;
 using Query = std::variant<Get, GetMany, Info, ListSettings>;
 
 }  // namespace quorate::service::cache

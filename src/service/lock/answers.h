@@ -41,7 +41,7 @@ inline constexpr Rule kLeaseEnd = {.left = "lease_left"};
 inline constexpr Rule kDeadline = {.left = "wait_left"};
 inline constexpr Rule kIfAny = {.omit_default = true};
 
-struct Owned {              // the result of Open and Renew
+struct OwnerLease {         // the result of OpenOwner and Renew
   OwnerNumber number = {};  // changes if the owner expires and is opened again
   bool opened = false;      // true if the command created the owner
   Stamp lease_end = {};
@@ -52,18 +52,18 @@ struct Owned {              // the result of Open and Renew
     io("lease_end", self.lease_end, kLeaseEnd);
     io("broken", self.broken);
   }
-  bool operator==(const Owned&) const = default;
+  bool operator==(const OwnerLease&) const = default;
 };
 
-struct Closed {           // the result of Close
+struct CloseResult {      // the result of CloseOwner
   uint64_t released = 0;  // number of locks that the owner still held
   static void fields(auto& self, auto& io) { io("released", self.released); }
-  bool operator==(const Closed&) const = default;
+  bool operator==(const CloseResult&) const = default;
 };
 
 // The result of Acquire, Upgrade and Downgrade. If `granted` is false, the request has been queued,
-// and the query WaitOf reports its outcome later.
-struct Acquired {
+// and the query GetWait reports its outcome later.
+struct AcquireResult {
   bool granted = false;
   Token token = {};    // the largest fencing token of the requested locks
   Ticket ticket = {};  // `ticket`, `ahead` and `deadline` are set only if queued
@@ -81,39 +81,39 @@ struct Acquired {
     }
     io("lease_end", self.lease_end, kLeaseEnd);
   }
-  static Acquired example() { return {.granted = true, .token = Token(17)}; }
-  bool operator==(const Acquired&) const = default;
+  static AcquireResult example() { return {.granted = true, .token = Token(17)}; }
+  bool operator==(const AcquireResult&) const = default;
 };
 
-struct Released {     // the result of Release
-  uint64_t left = 0;  // how many re-entrant holds, or semaphore permits, the owner still has
+struct ReleaseResult {  // the result of Release
+  uint64_t left = 0;    // how many re-entrant holds, or semaphore permits, the owner still has
   static void fields(auto& self, auto& io) { io("left", self.left); }
-  bool operator==(const Released&) const = default;
+  bool operator==(const ReleaseResult&) const = default;
 };
 
-struct Cancelled {         // the result of Cancel
+struct CancelResult {      // the result of Cancel
   bool cancelled = false;  // false if the wait had already ended
   static void fields(auto& self, auto& io) { io("cancelled", self.cancelled); }
-  bool operator==(const Cancelled&) const = default;
+  bool operator==(const CancelResult&) const = default;
 };
 
-struct Broken {        // the result of Break
+struct BreakResult {   // the result of Break
   uint64_t count = 0;  // number of holders that lost the lock
   static void fields(auto& self, auto& io) { io("count", self.count); }
-  bool operator==(const Broken&) const = default;
+  bool operator==(const BreakResult&) const = default;
 };
 
-struct Expired {  // the result of ExpireDue: how many owners and waits expired
+struct ExpireResult {  // the result of ExpireDue: how many owners and waits expired
   uint64_t owners = 0;
   uint64_t waits = 0;
   static void fields(auto& self, auto& io) {
     io("owners", self.owners);
     io("waits", self.waits);
   }
-  bool operator==(const Expired&) const = default;
+  bool operator==(const ExpireResult&) const = default;
 };
 
-struct WaitStatus {  // the result of the query WaitOf
+struct WaitStatus {  // the result of the query GetWait
   WaitState state = WaitState::kNone;
   Ticket ticket = {};  // identifies the owner's most recent wait
   Token token = {};    // the fencing token, if the state is kGranted
@@ -160,8 +160,8 @@ struct WaitStatus::Shown {
 };
 inline WaitStatus::Shown WaitStatus::shown() const { return {*this}; }
 
-struct Alive {  // the result of Heartbeat
-  struct Life {
+struct HeartbeatResult {
+  struct LeaseStatus {
     OwnerNumber number = {};  // none if the owner does not exist or has expired
     Stamp lease_end = {};     // expiry time if no further heartbeat arrives
     // Number of locks that an operator has force-released from this owner; if it grows, the client
@@ -172,11 +172,11 @@ struct Alive {  // the result of Heartbeat
       io("lease_end", self.lease_end);
       io("broken", self.broken);
     }
-    bool operator==(const Life&) const = default;
+    bool operator==(const LeaseStatus&) const = default;
   };
-  std::vector<Life> lives = {};  // one per owner of the request, in the same order
+  std::vector<LeaseStatus> lives = {};  // one per owner of the request, in the same order
   static void fields(auto& self, auto& io) { io("lives", self.lives); }
-  bool operator==(const Alive&) const = default;
+  bool operator==(const HeartbeatResult&) const = default;
 };
 
 }  // namespace quorate::service::lock
@@ -284,7 +284,7 @@ struct LockPage {  // the result of the query List
   bool operator==(const LockPage&) const = default;
 };
 
-struct Held {
+struct HeldLock {
   std::string_view name = {};
   Mode mode = Mode::kShared;
   uint64_t count = 0;
@@ -295,15 +295,15 @@ struct Held {
     io("count", self.count);
     io("token", self.token);
   }
-  bool operator==(const Held&) const = default;
+  bool operator==(const HeldLock&) const = default;
 };
 
-struct OwnerDetails {  // the result of the query OwnerOf
+struct OwnerDetails {  // the result of the query GetOwner
   OwnerNumber number = {};
   Duration lease = {};
   bool is_transient = false;  // the owner is removed when it releases its last lock
   uint64_t held_count = 0;
-  std::vector<Held> held = {};  // sorted by name; may be truncated
+  std::vector<HeldLock> held = {};  // sorted by name; may be truncated
   WaitStatus wait = {};
   std::vector<std::string_view> waits_for = {};
   uint64_t broken = 0;  // how many locks have been force-released from this owner by Break
@@ -464,18 +464,19 @@ struct WaitEdges {
   }
 };
 
-struct Graph {  // the result of the query Edges
+struct WaitGraphPage {  // the result of the query GetWaitEdges
   std::vector<WaitEdges> waits = {};
   bool cut = false;  // true if waits were omitted because of the size limit
   static void fields(auto& self, auto& io) {
     io("waits", self.waits);
     io("cut", self.cut);
   }
-  bool operator==(const Graph&) const = default;
+  bool operator==(const WaitGraphPage&) const = default;
 };
 
-using Answer = std::variant<Status, Owned, Closed, Acquired, Released, Cancelled, Broken, Expired,
-                            WaitStatus, LockDetails, LockPage, OwnerDetails, Usage, Alive, Graph>;
+using Answer = std::variant<Status, OwnerLease, CloseResult, AcquireResult, ReleaseResult,
+                            CancelResult, BreakResult, ExpireResult, WaitStatus, LockDetails,
+                            LockPage, OwnerDetails, Usage, HeartbeatResult, WaitGraphPage>;
 
 [[nodiscard]] inline std::string_view name_of(Mode mode) {
   return kNamesOf<Mode>[static_cast<size_t>(mode)];

@@ -65,7 +65,7 @@ Api::~Api() {
 // ---- waits --------------------------------------------------------------------------------------
 
 uint64_t Api::wait(const Acquire& acquire, const CallOptions& options, WaitDone done) {
-  const auto waiting = std::make_shared<Waiting>();
+  const auto waiting = std::make_shared<WaitingClient>();
   waiting->domain = acquire.who.domain;
   waiting->owner = acquire.who.owner;
   waiting->done = std::move(done);
@@ -81,7 +81,7 @@ uint64_t Api::wait(const Acquire& acquire, const CallOptions& options, WaitDone 
 }
 
 uint64_t Api::wait(const Upgrade& upgrade, const CallOptions& options, WaitDone done) {
-  const auto waiting = std::make_shared<Waiting>();
+  const auto waiting = std::make_shared<WaitingClient>();
   waiting->domain = upgrade.who.domain;
   waiting->owner = upgrade.who.owner;
   waiting->done = std::move(done);
@@ -98,13 +98,13 @@ uint64_t Api::start(const V& verb, const CallOptions& options, const Kept& waiti
   waits_.emplace(id, waiting);
   (void)verb::Api<State>::call(
       verb, options,
-      lifetime_.guard([this, id](const Result<Acquired>& answer, const Origin& origin) {
+      lifetime_.guard([this, id](const Result<AcquireResult>& answer, const AnswerOrigin& origin) {
         begin(id, answer, origin);
       }));
   return id;
 }
 
-void Api::begin(uint64_t id, const Result<Acquired>& answer, const Origin& origin) {
+void Api::begin(uint64_t id, const Result<AcquireResult>& answer, const AnswerOrigin& origin) {
   if (const auto left = leaving_.extract(id); !left.empty()) {
     leave(left.mapped(), answer);
     return;
@@ -143,7 +143,7 @@ void Api::give_up(uint64_t wait) {
 // Undoes an acquire whose client disconnected before the group responded. Does nothing if the
 // response is an error. If that error is an unknown outcome, the lock may have been granted, and
 // then stays held until the owner's lease expires.
-void Api::leave(const Kept& waiting, const Result<Acquired>& answer) {
+void Api::leave(const Kept& waiting, const Result<AcquireResult>& answer) {
   if (!answer.ok()) {
     return;
   }
@@ -163,7 +163,7 @@ void Api::cancel(const Kept& waiting) {
     return;
   }
   call(Cancel{waiting->who(), waiting->ticket}, {.is_internal = true},
-       lifetime_.guard([this, waiting](const Result<Cancelled>& answer, const Origin&) {
+       lifetime_.guard([this, waiting](const Result<CancelResult>& answer, const AnswerOrigin&) {
          if (answer.ok() && !answer->cancelled) {
            leave_ended(waiting);
          }
@@ -174,8 +174,8 @@ void Api::leave_ended(const Kept& waiting) {
   if (waiting->takes.empty()) {
     return;
   }
-  call(WaitOf{waiting->who()}, {.is_internal = true},
-       lifetime_.guard([this, waiting](const Result<WaitStatus>& answer, const Origin&) {
+  call(GetWait{waiting->who()}, {.is_internal = true},
+       lifetime_.guard([this, waiting](const Result<WaitStatus>& answer, const AnswerOrigin&) {
          if (answer.ok() && answer->ticket == waiting->ticket &&
              answer->state == WaitState::kGranted) {
            give_back(waiting, answer->token);
@@ -191,14 +191,15 @@ void Api::give_back(const Kept& waiting, Token granted, std::string_view after) 
   if (waiting->takes.empty()) {
     return;
   }
-  call(OwnerOf{waiting->who(), after}, {.is_internal = true},
-       lifetime_.guard([this, waiting, granted](const Result<OwnerDetails>& owner, const Origin&) {
+  call(GetOwner{waiting->who(), after}, {.is_internal = true},
+       lifetime_.guard([this, waiting, granted](const Result<OwnerDetails>& owner,
+                                                const AnswerOrigin&) {
          if (!owner.ok() || owner->held.empty()) {
            return;
          }
          const std::string last(owner->held.back().name);
          std::map<std::string_view, Token> tokens;  // a copy, because a Release invalidates `owner`
-         for (const Held& each : owner->held) {
+         for (const HeldLock& each : owner->held) {
            const auto taken = waiting->takes.find(each.name);
            if (taken != waiting->takes.end() && each.token <= granted) {
              tokens.emplace(taken->first, each.token);
@@ -206,7 +207,7 @@ void Api::give_back(const Kept& waiting, Token granted, std::string_view after) 
          }
          for (const auto& [name, token] : tokens) {
            call(Release{waiting->who(), name, waiting->takes.find(name)->second, token},
-                {.is_internal = true}, [](const Result<Released>&, const Origin&) {});
+                {.is_internal = true}, [](const Result<ReleaseResult>&, const AnswerOrigin&) {});
          }
          give_back(waiting, granted, last);
        }));
@@ -312,7 +313,7 @@ void Api::check_waits(GroupId group, bool at_all) {
 void Api::end_overdue(const GroupWaits& waits, Instant now) {
   std::vector<uint64_t> overdue;
   for (const auto& [ticket, id] : waits.ids) {
-    Waiting& waiting = *waits_.at(id);
+    WaitingClient& waiting = *waits_.at(id);
     if (waiting.overdue == Instant()) {
       waiting.overdue = now + waiting.timeout;
     } else if (waiting.overdue < now) {
@@ -331,7 +332,7 @@ void Api::end_overdue(const GroupWaits& waits, Instant now) {
 }
 
 void Api::check_wait(uint64_t id, const State& state, const LocalRead& here) {
-  const Origin& origin = here.origin;
+  const AnswerOrigin& origin = here.origin;
   const Kept waiting = waits_.at(id);
   WaitStatus status;
   // If the local replica has not applied this call's acquire yet, check again later. The replica
@@ -367,8 +368,8 @@ void Api::ask_leader(GroupWaits& waits) {
       waits.unseen.push_back(id);  // ask again later: the query in flight may miss the change
       continue;
     }
-    call(WaitOf{waiting->who()}, {.mode = kWithNotification},
-         lifetime_.guard([this, id](const Result<WaitStatus>& answer, const Origin& origin) {
+    call(GetWait{waiting->who()}, {.mode = kWithNotification},
+         lifetime_.guard([this, id](const Result<WaitStatus>& answer, const AnswerOrigin& origin) {
            if (waits_.contains(id)) {
              on_leader(id, answer, origin);
            }
@@ -376,7 +377,7 @@ void Api::ask_leader(GroupWaits& waits) {
   }
 }
 
-void Api::on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin& origin) {
+void Api::on_leader(uint64_t id, const Result<WaitStatus>& answer, const AnswerOrigin& origin) {
   waits_.at(id)->asked = false;
   if (answer.ok()) {
     // This status has just come from the leader, so handle_status() need not check whether the
@@ -390,14 +391,15 @@ void Api::on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin&
   }
 }
 
-void Api::handle_status(uint64_t id, const WaitStatus& status, const Origin& origin, Stamp now) {
-  const Waiting& waiting = *waits_.at(id);
+void Api::handle_status(uint64_t id, const WaitStatus& status, const AnswerOrigin& origin,
+                        Stamp now) {
+  const WaitingClient& waiting = *waits_.at(id);
   if (status.ticket != waiting.ticket) {
     end(id,
         Status(Code::kUnknownOutcome, "a newer request of the same owner has replaced this one"),
         origin);
   } else if (status.state == WaitState::kGranted) {
-    const Acquired granted = {
+    const AcquireResult granted = {
         .granted = true, .token = status.token, .lease_end = status.lease_end};
     if (status.lease_end <= now) {
       confirm(id, granted);
@@ -412,11 +414,12 @@ void Api::handle_status(uint64_t id, const WaitStatus& status, const Origin& ori
 // Called if this node learns of a grant only after the owner's lease should have expired, for
 // example because the node was suspended. Unless heartbeats have kept the owner alive, another
 // owner may hold the lock by now. So the grant is reported only if the lease can still be renewed.
-void Api::confirm(uint64_t id, Acquired granted) {
+void Api::confirm(uint64_t id, AcquireResult granted) {
   const Kept waiting = remove(id);
-  heartbeat(waiting->who(), [waiting, granted](const Result<Owned>& owned, const Origin& origin) {
+  heartbeat(waiting->who(), [waiting, granted](const Result<OwnerLease>& owned,
+                                               const AnswerOrigin& origin) {
     if (owned.ok()) {
-      Acquired renewed = granted;
+      AcquireResult renewed = granted;
       renewed.lease_end = owned->lease_end;
       waiting->done(renewed, origin);
       return;
@@ -431,9 +434,9 @@ void Api::confirm(uint64_t id, Acquired granted) {
 
 // ---- heartbeats ---------------------------------------------------------------------------------
 
-void Api::heartbeat(const OwnerRef& who, BeatDone done) {
+void Api::heartbeat(const OwnerRef& who, HeartbeatDone done) {
   const GroupId group = group_of(who.domain);
-  Beats& beats = beats_[group];
+  HeartbeatBatches& beats = beats_[group];
   beats.next.push_back({who.domain, std::string(who.owner), std::move(done)});
   if (beats.asked.empty()) {
     send_beats(group);
@@ -441,13 +444,13 @@ void Api::heartbeat(const OwnerRef& who, BeatDone done) {
 }
 
 void Api::send_beats(GroupId group) {
-  Beats& beats = beats_[group];
+  HeartbeatBatches& beats = beats_[group];
   const size_t count = std::min(beats.next.size(), limits::kLockHeartbeatOwnersMax);
   const auto end = beats.next.begin() + static_cast<std::ptrdiff_t>(count);
   beats.asked.assign(std::make_move_iterator(beats.next.begin()), std::make_move_iterator(end));
   beats.next.erase(beats.next.begin(), end);
   Heartbeat beat;
-  for (const Beat& each : beats.asked) {
+  for (const PendingHeartbeat& each : beats.asked) {
     beat.owners.push_back({each.domain, each.owner});
   }
   std::string body;
@@ -458,13 +461,14 @@ void Api::send_beats(GroupId group) {
                         .body = body,
                         .timeout = kHeartbeatTimeout + proposer().round_trip() * kHeartbeatTrips},
                        lifetime_.guard([this, group](const Status& status, std::string_view bytes,
-                                                     const Origin& origin) {
+                                                     const AnswerOrigin& origin) {
                          take_beats(group, decoded<Heartbeat::Answer>(status, bytes), origin);
                        }));
 }
 
-void Api::take_beats(GroupId group, const Result<Alive>& answer, const Origin& origin) {
-  std::vector<Beat> beats;
+void Api::take_beats(GroupId group, const Result<HeartbeatResult>& answer,
+                     const AnswerOrigin& origin) {
+  std::vector<PendingHeartbeat> beats;
   beats.swap(beats_[group].asked);
   if (!beats_[group].next.empty()) {
     send_beats(group);
@@ -480,11 +484,11 @@ void Api::take_beats(GroupId group, const Result<Alive>& answer, const Origin& o
       }
       continue;
     }
-    const Alive::Life& life = answer->lives[at];
+    const HeartbeatResult::LeaseStatus& life = answer->lives[at];
     if (life.number.none()) {
       beats[at].done(lost(), origin);
     } else {
-      beats[at].done(Owned{life.number, false, life.lease_end, life.broken}, origin);
+      beats[at].done(OwnerLease{life.number, false, life.lease_end, life.broken}, origin);
     }
   }
 }

@@ -66,10 +66,10 @@ class Api final : public verb::Api<State>, private AppliedListener {
   }
 
  private:
-  using WaitDone = UniqueFunction<void(const Result<Acquired>&, const Origin&)>;
-  using BeatDone = UniqueFunction<void(const Result<Owned>&, const Origin&)>;
+  using WaitDone = UniqueFunction<void(const Result<AcquireResult>&, const AnswerOrigin&)>;
+  using HeartbeatDone = UniqueFunction<void(const Result<OwnerLease>&, const AnswerOrigin&)>;
 
-  struct Waiting {
+  struct WaitingClient {
     DomainId domain = {};
     std::string owner;
     WaitDone done;
@@ -87,7 +87,7 @@ class Api final : public verb::Api<State>, private AppliedListener {
     bool asked = false;  // a query to the leader is in flight
     [[nodiscard]] OwnerRef who() const { return {domain, owner}; }
   };
-  using Kept = std::shared_ptr<Waiting>;
+  using Kept = std::shared_ptr<WaitingClient>;
 
   // The calls that wait for locks in one group. A call is added once the group has queued its
   // request.
@@ -101,15 +101,15 @@ class Api final : public verb::Api<State>, private AppliedListener {
     bool is_stale = false;  // the group has applied entries, so ask its leader about all waits
     Instant ask_at = {};    // earliest time of the next query to the leader
   };
-  struct Beat {
+  struct PendingHeartbeat {
     DomainId domain = {};
     std::string owner;
-    BeatDone done;
+    HeartbeatDone done;
   };
   // The heartbeats for one group: the batch in flight, and those queued for the next batch.
-  struct Beats {
-    std::vector<Beat> asked;
-    std::vector<Beat> next;
+  struct HeartbeatBatches {
+    std::vector<PendingHeartbeat> asked;
+    std::vector<PendingHeartbeat> next;
   };
 
   [[nodiscard]] uint64_t wait(const Acquire& acquire, const CallOptions& options, WaitDone done);
@@ -123,8 +123,8 @@ class Api final : public verb::Api<State>, private AppliedListener {
       wake_();
     }
   }
-  void begin(uint64_t id, const Result<Acquired>& answer, const Origin& origin);
-  void leave(const Kept& waiting, const Result<Acquired>& answer);
+  void begin(uint64_t id, const Result<AcquireResult>& answer, const AnswerOrigin& origin);
+  void leave(const Kept& waiting, const Result<AcquireResult>& answer);
   void cancel(const Kept& waiting);
   void leave_ended(const Kept& waiting);
   // Releases the locks of a grant that never reached its client. Reads the owner's locks page by
@@ -133,26 +133,26 @@ class Api final : public verb::Api<State>, private AppliedListener {
   void check_waits(GroupId group, bool at_all);
   void check_wait(uint64_t id, const State& state, const LocalRead& here);
   void ask_leader(GroupWaits& waits);
-  void on_leader(uint64_t id, const Result<WaitStatus>& answer, const Origin& origin);
-  void handle_status(uint64_t id, const WaitStatus& status, const Origin& origin, Stamp now);
-  void confirm(uint64_t id, Acquired granted);
+  void on_leader(uint64_t id, const Result<WaitStatus>& answer, const AnswerOrigin& origin);
+  void handle_status(uint64_t id, const WaitStatus& status, const AnswerOrigin& origin, Stamp now);
+  void confirm(uint64_t id, AcquireResult granted);
   void end_overdue(const GroupWaits& waits, Instant now);
-  void end(uint64_t id, const Result<Acquired>& answer, const Origin& origin) {
+  void end(uint64_t id, const Result<AcquireResult>& answer, const AnswerOrigin& origin) {
     remove(id)->done(answer, origin);
   }
   Kept remove(uint64_t id);
 
   // Restarts the owner's lease. Heartbeats that arrive while a batch is in flight are sent together
   // in the next batch.
-  void heartbeat(const OwnerRef& who, BeatDone done);
+  void heartbeat(const OwnerRef& who, HeartbeatDone done);
   void send_beats(GroupId group);
-  void take_beats(GroupId group, const Result<Alive>& answer, const Origin& origin);
+  void take_beats(GroupId group, const Result<HeartbeatResult>& answer, const AnswerOrigin& origin);
 
   UniqueFunction<void()> wake_;
   std::map<uint64_t, Kept> waits_;
   std::map<uint64_t, Kept> leaving_;  // calls abandoned before the group had responded to them
   std::map<GroupId, GroupWaits> groups_;
-  std::map<GroupId, Beats> beats_;
+  std::map<GroupId, HeartbeatBatches> beats_;
   ObjectLifetime lifetime_;
   // The id of the newest wait. Zero means that no wait has started yet, and so this object has not
   // yet registered itself as an AppliedListener.
@@ -167,7 +167,7 @@ uint64_t Api::call(const V& verb, const CallOptions& options, DoneOf<V> done) {
   if constexpr (kIsWait || std::same_as<V, Renew>) {
     const Status refusal = admit(verb, options).status();
     if (!refusal.ok()) {
-      done(Result<typename V::Answer>(refusal), Origin{});
+      done(Result<typename V::Answer>(refusal), AnswerOrigin{});
       return 0;
     }
   }

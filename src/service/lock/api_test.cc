@@ -15,7 +15,7 @@
 namespace quorate::service::lock {
 namespace {
 
-std::unique_ptr<Hosted> make_locks() { return host<State>(); }
+std::unique_ptr<AnyMachine> make_locks() { return host<State>(); }
 
 class LockApiTest : public ::testing::Test {
  protected:
@@ -24,10 +24,11 @@ class LockApiTest : public ::testing::Test {
     return {who(owner), {{.name = "x"}}, Duration::seconds(10), Duration::seconds(5)};
   }
   uint64_t wait(std::string_view owner, std::string& said) {
-    return api.call(x_for(owner), {}, [&said](const Result<Acquired>& acquired, const Origin&) {
-      said = acquired.ok() ? "token " + std::to_string(acquired->token.value())
-                           : acquired.status().to_string();
-    });
+    return api.call(x_for(owner), {},
+                    [&said](const Result<AcquireResult>& acquired, const AnswerOrigin&) {
+                      said = acquired.ok() ? "token " + std::to_string(acquired->token.value())
+                                           : acquired.status().to_string();
+                    });
   }
   // Gets the machine's immediate answer: a queued acquire does not block here.
   template <class V>
@@ -35,13 +36,14 @@ class LockApiTest : public ::testing::Test {
     if constexpr (requires { verb.background; }) {
       verb.background = true;
     }
-    api.call(verb, {}, [](const Result<typename V::Answer>& answer, const Origin&) {
+    api.call(verb, {}, [](const Result<typename V::Answer>& answer, const AnswerOrigin&) {
       EXPECT_TRUE(answer.ok()) << answer.status().to_string();
     });
   }
   Usage usage() {
     Usage found;
-    api.call(Stats{}, {}, [&found](const Result<Usage>& usage, const Origin&) { found = *usage; });
+    api.call(Stats{}, {},
+             [&found](const Result<Usage>& usage, const AnswerOrigin&) { found = *usage; });
     return found;
   }
   void poll(int times = 1) {
@@ -108,7 +110,7 @@ TEST_F(LockApiTest, a_wait_is_polled_once_a_second_until_its_replica_is_removed)
 TEST_F(LockApiTest, permissions_are_checked_before_anything_is_proposed) {
   const Caller nobody("nobody", {});
   Status said;
-  const auto keep = [&said](const auto& answer, const Origin&) { said = answer.status(); };
+  const auto keep = [&said](const auto& answer, const AnswerOrigin&) { said = answer.status(); };
   (void)api.call(x_for("a"), {.caller = &nobody}, keep);
   EXPECT_EQ(said.code(), Code::kPermissionDenied);
   EXPECT_EQ(api.waiting(), 0u);
@@ -156,7 +158,7 @@ TEST_F(LockApiTest, all_waits_are_checked_if_more_ended_than_the_replica_remembe
 TEST_F(LockApiTest, the_victim_of_a_deadlock_across_groups_receives_the_cycle) {
   (void)wait("a", a);
   (void)wait("b", b);
-  write(Resolve{who("b"), Ticket(3), "b waits for x of a, a waits for y of b"});
+  write(ResolveDeadlock{who("b"), Ticket(3), "b waits for x of a, a waits for y of b"});
   group.tell();
   EXPECT_EQ(b, "deadlock: b waits for x of a, a waits for y of b");
 }
@@ -166,10 +168,12 @@ TEST_F(LockApiTest, heartbeats_that_arrive_while_one_is_in_flight_are_batched) {
   group.holds_heartbeats = true;
   std::string said;
   const auto beat = [&](std::string_view owner) {
-    api.call(Renew{who(owner)}, {}, [&said, owner](const Result<Owned>& owned, const Origin&) {
-      said += std::string(owner) + " " +
-              std::string(owned.ok() ? "lives" : row_of(owned.status().code()).name) + ", ";
-    });
+    api.call(Renew{who(owner)}, {},
+             [&said, owner](const Result<OwnerLease>& owned, const AnswerOrigin&) {
+               said += std::string(owner) + " " +
+                       std::string(owned.ok() ? "lives" : row_of(owned.status().code()).name) +
+                       ", ";
+             });
   };
   beat("a");
   beat("b");
@@ -191,11 +195,13 @@ TEST_F(LockApiTest, heartbeats_that_arrive_while_one_is_in_flight_are_batched) {
 TEST_F(LockApiTest, a_renewal_is_a_heartbeat_and_writes_no_log_entry) {
   (void)wait("a", a);
   const Index before = group.index;
-  Owned said;
-  const auto keep = [&said](const Result<Owned>& owned, const Origin&) { said = *owned; };
+  OwnerLease said;
+  const auto keep = [&said](const Result<OwnerLease>& owned, const AnswerOrigin&) {
+    said = *owned;
+  };
   api.call(Renew{who("a")}, {}, keep);
   const Stamp end = group.now + Duration::millis(6'250);
-  EXPECT_EQ(said, (Owned{OwnerNumber(1), false, end}));
+  EXPECT_EQ(said, (OwnerLease{OwnerNumber(1), false, end}));
   EXPECT_EQ(group.index, before);
   EXPECT_EQ(group.heartbeats, 1u);
   group.now = group.now + Duration::seconds(3);
@@ -282,12 +288,12 @@ TEST_F(LockApiTest, each_way_that_a_wait_can_fail_has_its_own_error) {
   EXPECT_EQ(b,
             "lease_lost: the owner ended while it waited: it was cancelled or closed, or its lease "
             "expired");
-  write(Open{who("b"), Duration::seconds(60)});
+  write(OpenOwner{who("b"), Duration::seconds(60)});
   (void)wait("b", b);
   write(Cancel{who("b"), {}});
   poll();
   EXPECT_EQ(b, "precondition_failed: the wait was cancelled");
-  write(Open{who("a"), Duration::seconds(60)});
+  write(OpenOwner{who("a"), Duration::seconds(60)});
   (void)wait("b", b);
   group.now = group.now + Duration::seconds(10);
   group.run_due();
@@ -347,8 +353,8 @@ TEST_F(LockApiTest, cancelling_a_superseded_call_does_not_affect_its_successor) 
   for (const bool is_granted : {false, true}) {
     a = b = "";
     (void)wait("a", a);
-    const uint64_t gone =
-        other.call(x_for("b"), {}, [](const Result<Acquired>&, const Origin&) { FAIL(); });
+    const uint64_t gone = other.call(
+        x_for("b"), {}, [](const Result<AcquireResult>&, const AnswerOrigin&) { FAIL(); });
     (void)wait("b", b);
     if (is_granted) {
       release("a");
@@ -369,7 +375,7 @@ TEST_F(LockApiTest, each_retry_with_the_same_idempotency_key_gets_a_response) {
   std::vector<uint64_t> ids;
   for (std::string& each : said) {
     ids.push_back(api.call(x_for("b"), {.key = CommandKey::of("k")},
-                           [&each](const Result<Acquired>& acquired, const Origin&) {
+                           [&each](const Result<AcquireResult>& acquired, const AnswerOrigin&) {
                              each = acquired.ok() ? "granted" : acquired.status().to_string();
                            }));
   }
@@ -399,7 +405,7 @@ TEST_F(LockApiTest, a_lock_granted_to_a_cancelled_waiter_is_released) {
   group.holds_commands = true;
   const Acquire repeatable{who("c"), {{.name = "y"}}, Duration(), Duration::seconds(5)};
   arrive(api.call(repeatable, {.key = CommandKey::of("c")},
-                  [](const Result<Acquired>&, const Origin&) { FAIL(); }));
+                  [](const Result<AcquireResult>&, const AnswerOrigin&) { FAIL(); }));
   EXPECT_EQ(usage().holds, 2u) << "whoever repeats it is told of its grant";
   EXPECT_EQ(b, "");
   EXPECT_EQ(api.waiting(), 0u);
@@ -411,7 +417,7 @@ class LockApiLeaveTest : public LockApiTest {
   uint64_t wait_for(std::string_view owner, std::vector<Acquire::Item> items) {
     const Acquire acquire{who(owner), std::move(items), Duration::seconds(10),
                           Duration::seconds(5)};
-    return api.call(acquire, {}, [](const Result<Acquired>&, const Origin&) { FAIL(); });
+    return api.call(acquire, {}, [](const Result<AcquireResult>&, const AnswerOrigin&) { FAIL(); });
   }
   void arrive() {
     group.holds_commands = false;
@@ -423,12 +429,13 @@ class LockApiLeaveTest : public LockApiTest {
   // Returns the owner's locks with their hold counts, such as "x 1, y 2".
   std::string held_by(std::string_view owner) {
     std::string text;
-    api.call(OwnerOf{who(owner), {}}, {}, [&](const Result<OwnerDetails>& found, const Origin&) {
-      for (const Held& held : found.ok() ? found->held : std::vector<Held>()) {
-        text +=
-            (text.empty() ? "" : ", ") + std::string(held.name) + " " + std::to_string(held.count);
-      }
-    });
+    api.call(GetOwner{who(owner), {}}, {},
+             [&](const Result<OwnerDetails>& found, const AnswerOrigin&) {
+               for (const HeldLock& held : found.ok() ? found->held : std::vector<HeldLock>()) {
+                 text += (text.empty() ? "" : ", ") + std::string(held.name) + " " +
+                         std::to_string(held.count);
+               }
+             });
     return text;
   }
 };
@@ -483,9 +490,9 @@ TEST_F(LockApiLeaveTest, an_abandoned_upgrade_is_not_undone) {
   write(Acquire{who("a"), {{.name = "x", .mode = Mode::kShared}}, {}, Duration::seconds(5)});
   group.holds_commands = true;
   api.give_up(api.call(Upgrade{who("a"), "x", Duration::seconds(10)}, {},
-                       [](const Result<Acquired>&, const Origin&) { FAIL(); }));
+                       [](const Result<AcquireResult>&, const AnswerOrigin&) { FAIL(); }));
   arrive();
-  api.call(Info{DomainId(), "x"}, {}, [](const Result<LockDetails>& lock, const Origin&) {
+  api.call(Info{DomainId(), "x"}, {}, [](const Result<LockDetails>& lock, const AnswerOrigin&) {
     EXPECT_EQ(lock->holders.front().mode, Mode::kExclusive);
   });
 }

@@ -50,7 +50,7 @@ struct Hold {
   Stamp since = {};
 };
 
-struct Queued {
+struct QueuedRequest {
   Owner* owner = nullptr;
   Mode mode = Mode::kShared;
   uint64_t permits = 0;
@@ -62,7 +62,7 @@ struct Lock {
   uint64_t limit = 0;          // total permits of a semaphore; 0 for a lock
   uint64_t used = 0;           // permits in use
   std::map<OwnerNumber, Hold> holds = {};
-  std::map<QueueKey, Queued> queue = {};
+  std::map<QueueKey, QueuedRequest> queue = {};
   std::set<QueueKey> exclusives = {};  // the exclusive waiters in `queue`, for fast lookup
   // True while the lock is in State::touched_, the list of locks whose waiters the current command
   // may have unblocked. The flag keeps it from being added twice.
@@ -139,12 +139,12 @@ using Locks = std::map<NameKey, Lock, NameOrder>;
 // "accounts/9" are of the same kind. The statistics are local to this process and not replicated.
 class HoldTimes {
  public:
-  struct Typical {
+  struct Percentiles {
     Duration p50 = {};  // zero if no hold has ended yet
     Duration p99 = {};
   };
   void add(DomainId domain, std::string_view name, Duration held);
-  [[nodiscard]] Typical typical(DomainId domain, std::string_view name) const;
+  [[nodiscard]] Percentiles typical(DomainId domain, std::string_view name) const;
 
  private:
   // The maximum number of name prefixes; the least recently updated one is evicted.

@@ -29,26 +29,26 @@ namespace quorate::service::lock {
 
 using verb::DomainId;
 // The result types are defined in answers.h.
-struct Owned;
-struct Closed;
-struct Acquired;
-struct Released;
-struct Cancelled;
-struct Broken;
-struct Expired;
+struct OwnerLease;
+struct CloseResult;
+struct AcquireResult;
+struct ReleaseResult;
+struct CancelResult;
+struct BreakResult;
+struct ExpireResult;
 struct WaitStatus;
 struct LockDetails;
 struct LockPage;
 struct OwnerDetails;
 struct Usage;
-struct Alive;
+struct HeartbeatResult;
 
 // Identifies a queued lock request, so that the client can resume or cancel that wait. Tickets
 // increase within a group. If the owner repeats its request while it waits, the wait gets a new
 // ticket but keeps its place in the queues.
-using Ticket = Strong<struct TicketTag>;
+using Ticket = StrongInteger<struct TicketTag>;
 // Identifies one incarnation of an owner. A later owner with the same name gets a new number.
-using OwnerNumber = Strong<struct OwnerNumberTag>;
+using OwnerNumber = StrongInteger<struct OwnerNumberTag>;
 
 enum class Mode : uint8_t {
   kShared = 0,
@@ -108,8 +108,8 @@ struct OwnerRef {
 
 // Creates an owner (the identity under which a client holds locks), or renews an existing one with
 // this lease. The owner lives for at least the lease duration after each renewal.
-struct Open {
-  using Answer = lock::Owned;
+struct OpenOwner {
+  using Answer = lock::OwnerLease;
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "open",
@@ -126,12 +126,12 @@ struct Open {
     io("", self.who);
     io("lease", self.lease, kOwnerLease);
   }
-  bool operator==(const Open&) const = default;
+  bool operator==(const OpenOwner&) const = default;
 };
 
 // Renews the lease of an owner. Fails with lease_lost if the owner does not exist or has expired.
 struct Renew {
-  using Answer = lock::Owned;
+  using Answer = lock::OwnerLease;
   static constexpr Verb kVerb = {
       .name = "renew",
       .text = "Renew the lease of an owner.",
@@ -147,8 +147,8 @@ struct Renew {
 };
 
 // Releases all locks of the owner and cancels its wait. Succeeds even if the owner does not exist.
-struct Close {
-  using Answer = lock::Closed;
+struct CloseOwner {
+  using Answer = lock::CloseResult;
   static constexpr Verb kVerb = {.name = "close",
                                  .text = "Release all locks of an owner and cancel its wait.",
                                  .rights = rights::kWrite,
@@ -157,12 +157,12 @@ struct Close {
                                  .said = "released {released} lock(s)"};
   OwnerRef who = {};
   static constexpr void fields(auto& self, auto& io) { io("", self.who); }
-  bool operator==(const Close&) const = default;
+  bool operator==(const CloseOwner&) const = default;
 };
 
 // Cancels a wait. Does nothing if the wait has already ended.
 struct Cancel {
-  using Answer = lock::Cancelled;
+  using Answer = lock::CancelResult;
   static constexpr Verb kVerb = {.name = "cancel",
                                  .text = "Cancel an owner's pending lock request.",
                                  .rights = rights::kWrite,
@@ -196,7 +196,7 @@ namespace quorate::service::lock {
 // holds one, its count (or its number of permits) grows, and its fencing token stays the same. If a
 // lock is not free, the request is queued, or rejected if `wait` is zero.
 struct Acquire {
-  using Answer = lock::Acquired;
+  using Answer = lock::AcquireResult;
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "acquire",
@@ -312,7 +312,7 @@ struct Acquire::Item::Input {
 // Converts a shared hold to an exclusive one with a new token. The upgrade goes ahead of all
 // waiters.
 struct Upgrade {
-  using Answer = lock::Acquired;
+  using Answer = lock::AcquireResult;
   static constexpr Verb kVerb = {
       .name = "upgrade",
       .text = "Turn a shared lock into an exclusive one.",
@@ -335,7 +335,7 @@ struct Upgrade {
 
 // Changes an exclusive lock to a shared one; the token stays.
 struct Downgrade {
-  using Answer = lock::Acquired;
+  using Answer = lock::AcquireResult;
   static constexpr Verb kVerb = {
       .name = "downgrade",
       .text = "Turn an exclusive lock into a shared one.",
@@ -358,7 +358,7 @@ inline constexpr std::string_view kNoToken =
     "the token must not be 0; omit it to release the lock regardless of its token";
 
 struct Release {
-  using Answer = lock::Released;
+  using Answer = lock::ReleaseResult;
   static constexpr Verb kVerb = {
       .name = "release",
       .text = "Release a lock, or permits of a semaphore.",
@@ -392,7 +392,7 @@ struct Release {
 // Removes the holders of a lock without their consent. Meant for operators who know that the
 // holders are dead.
 struct Break {
-  using Answer = lock::Broken;
+  using Answer = lock::BreakResult;
   static constexpr Verb kVerb = {
       .name = "break",
       .text = "Force-release a lock, whoever holds it.",
@@ -421,20 +421,20 @@ struct Break {
 // `limit` in total. Heartbeats are not logged, so only the leader knows which owners are alive, and
 // it lists them in `heard`. The lease of a listed owner is renewed as of its last heartbeat.
 struct ExpireDue {
-  using Answer = lock::Expired;
+  using Answer = lock::ExpireResult;
   static constexpr Rule kHeard = {.max = limits::kLockOwnersMax};
   Stamp through = {};
   uint64_t limit = 0;
-  struct Alive {
+  struct LiveOwner {
     OwnerRef who = {};
     Duration silence = {};  // time since the owner's last heartbeat
     static void fields(auto& self, auto& io) {
       io("", self.who);
       io("silence", self.silence);
     }
-    bool operator==(const Alive&) const = default;
+    bool operator==(const LiveOwner&) const = default;
   };
-  std::vector<Alive> heard = {};
+  std::vector<LiveOwner> heard = {};
   static void fields(auto& self, auto& io) {
     io("through", self.through);
     io("limit", self.limit);
@@ -446,8 +446,8 @@ struct ExpireDue {
 // Aborts a wait to resolve a deadlock that spans several domains. Does nothing if the wait has
 // already ended. The node that has found and confirmed the cycle proposes this command
 // (detector.h).
-struct Resolve {
-  using Answer = lock::Cancelled;
+struct ResolveDeadlock {
+  using Answer = lock::CancelResult;
   static constexpr Rule kCycle = {.max = limits::kLockCycleBytesMax};
   OwnerRef who = {};
   Ticket ticket = {};
@@ -457,10 +457,10 @@ struct Resolve {
     io("ticket", self.ticket);
     io("cycle", self.cycle, kCycle);
   }
-  bool operator==(const Resolve&) const = default;
+  bool operator==(const ResolveDeadlock&) const = default;
 };
 
-using Command = std::variant<Open, Renew, Close, Acquire, Upgrade, Downgrade, Release, Cancel,
-                             Break, ExpireDue, Resolve>;
+using Command = std::variant<OpenOwner, Renew, CloseOwner, Acquire, Upgrade, Downgrade, Release,
+                             Cancel, Break, ExpireDue, ResolveDeadlock>;
 
 }  // namespace quorate::service::lock

@@ -24,9 +24,9 @@ const OwnerRef kWho{DomainId(300), "o"};
 
 std::vector<Command> commands() {
   return {
-      Open{kWho, Duration::seconds(5)},
+      OpenOwner{kWho, Duration::seconds(5)},
       Renew{kWho},
-      Close{kWho},
+      CloseOwner{kWho},
       Acquire{kWho, {{.name = "x"}}, {}, Duration::seconds(9)},
       Acquire{kWho,
               {{.name = "x", .mode = Mode::kShared},
@@ -43,53 +43,53 @@ std::vector<Command> commands() {
       Break{DomainId(1), "x", ""},
       Break{DomainId(1), "x", "o"},
       ExpireDue{Stamp::from_micros(5), 9, {{kWho, Duration::seconds(1)}, {{DomainId(), "p"}, {}}}},
-      Resolve{kWho, Ticket(8), "o waits for x of p, p waits for y of o"}};
+      ResolveDeadlock{kWho, Ticket(8), "o waits for x of p, p waits for y of o"}};
 }
 
 std::vector<Query> queries() {
-  return {WaitOf{kWho},
+  return {GetWait{kWho},
           Info{DomainId(2), "x"},
           List{DomainId(), "p", "q", 4},
-          OwnerOf{kWho, "x"},
+          GetOwner{kWho, "x"},
           Stats{},
           Heartbeat{{kWho, {DomainId(), "p"}}},
-          Edges{{"o", "p"}}};
+          GetWaitEdges{{"o", "p"}}};
 }
 
 std::vector<Answer> answers() {
   const Stamp end = Stamp::from_micros(99);
   const WaitStatus wait{WaitState::kTimedOut, Ticket(4), Token(5), 6, end, end, "c"};
-  return {
-      Status(Code::kDeadlock, "a waits for x of a"),
-      Owned{OwnerNumber(3), true, end, 300},
-      Closed{4},
-      Acquired{.granted = true, .token = Token(300), .lease_end = end},
-      Acquired{.ticket = Ticket(2), .ahead = 1, .deadline = end, .lease_end = end},
-      Released{2},
-      Cancelled{true},
-      Broken{3},
-      Expired{1, 2},
-      wait,
-      LockDetails{5,
-                  4,
-                  1,
-                  1,
-                  {{"o", Mode::kPermits, 4, Token(8), end}},
-                  {{"p", Mode::kExclusive, 0, true, Ticket(9), end, end}},
-                  Duration::millis(3),
-                  Duration::seconds(4)},
-      LockPage{{{"x", Mode::kExclusive, 0, 0, 1, 2, "a", Token(7)}}, true},
-      OwnerDetails{OwnerNumber(1),
-                   Duration::seconds(2),
-                   true,
-                   1,
-                   {{"x", Mode::kShared, 2, Token(3)}},
-                   wait,
-                   {"y", "z"},
-                   2},
-      Usage{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11},
-      Alive{{{OwnerNumber(3), end, 1}, {}}},
-      Graph{{{kWho, Ticket(2), end, {{"x", 0, 0, {{"p", 0}}}, {"s", 1, 2, {{"q", 2}}}}}}, true}};
+  return {Status(Code::kDeadlock, "a waits for x of a"),
+          OwnerLease{OwnerNumber(3), true, end, 300},
+          CloseResult{4},
+          AcquireResult{.granted = true, .token = Token(300), .lease_end = end},
+          AcquireResult{.ticket = Ticket(2), .ahead = 1, .deadline = end, .lease_end = end},
+          ReleaseResult{2},
+          CancelResult{true},
+          BreakResult{3},
+          ExpireResult{1, 2},
+          wait,
+          LockDetails{5,
+                      4,
+                      1,
+                      1,
+                      {{"o", Mode::kPermits, 4, Token(8), end}},
+                      {{"p", Mode::kExclusive, 0, true, Ticket(9), end, end}},
+                      Duration::millis(3),
+                      Duration::seconds(4)},
+          LockPage{{{"x", Mode::kExclusive, 0, 0, 1, 2, "a", Token(7)}}, true},
+          OwnerDetails{OwnerNumber(1),
+                       Duration::seconds(2),
+                       true,
+                       1,
+                       {{"x", Mode::kShared, 2, Token(3)}},
+                       wait,
+                       {"y", "z"},
+                       2},
+          Usage{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11},
+          HeartbeatResult{{{OwnerNumber(3), end, 1}, {}}},
+          WaitGraphPage{
+              {{kWho, Ticket(2), end, {{"x", 0, 0, {{"p", 0}}}, {"s", 1, 2, {{"q", 2}}}}}}, true}};
 }
 
 TEST(lock_codec, commands_round_trip_and_truncation_is_detected) {
@@ -113,14 +113,14 @@ TEST(lock_codec, every_field_is_encoded) {
 TEST(lock_codec, the_encoding_of_version_0_is_stable) {
   const OwnerRef who{DomainId(), "o"};
   const Duration second = Duration::seconds(1);
-  EXPECT_EQ(hex(verb_bytes(Command(Open{who, second}))), "0000016fc0843d");
+  EXPECT_EQ(hex(verb_bytes(Command(OpenOwner{who, second}))), "0000016fc0843d");
   EXPECT_EQ(hex(verb_bytes(Command(Acquire{who, {{.name = "x"}}, {}, second}))),
             "0300016f0101780100c0843d");
   EXPECT_EQ(hex(verb_bytes(Command(Release{.who = who, .name = "x"}))), "0600016f01780100");
   EXPECT_EQ(hex(verb_bytes(Command(ExpireDue{Stamp::from_micros(1), 2, {}}))),
             "0901000000000000000200");
-  EXPECT_EQ(hex(verb_bytes(Query(WaitOf{who}))), "0000016f");
-  EXPECT_EQ(hex(answer_bytes(Answer(Acquired{.granted = true, .token = Token(5)}))),
+  EXPECT_EQ(hex(verb_bytes(Query(GetWait{who}))), "0000016f");
+  EXPECT_EQ(hex(answer_bytes(Answer(AcquireResult{.granted = true, .token = Token(5)}))),
             "00030105"
             "0000000000000000");
 }
@@ -128,7 +128,7 @@ TEST(lock_codec, the_encoding_of_version_0_is_stable) {
 TEST(lock_codec, records_of_all_releases_are_read) {
   const OwnerRef who{DomainId(), "p"};
   expect_image<State>(
-      {Open{kWho, Duration::seconds(5)},
+      {OpenOwner{kWho, Duration::seconds(5)},
        Acquire{kWho,
                {{.name = "x"}, {.name = "s", .mode = Mode::kPermits, .permits = 2, .limit = 3}},
                {},
@@ -201,8 +201,8 @@ TEST(lock_codec, a_field_over_its_limit_is_refused) {
       {"no owner", Renew{}, Code::kInvalidArgument},
       {"a domain too great", Renew{{DomainId(limits::kKeyspacesMax + 1), "o"}},
        Code::kInvalidArgument},
-      {"a lease too short", Open{kWho, Duration::millis(999)}, Code::kInvalidArgument},
-      {"a lease too long", Open{kWho, Duration::seconds(86'401)}, Code::kInvalidArgument},
+      {"a lease too short", OpenOwner{kWho, Duration::millis(999)}, Code::kInvalidArgument},
+      {"a lease too long", OpenOwner{kWho, Duration::seconds(86'401)}, Code::kInvalidArgument},
       {"a wait too long", Upgrade{kWho, "x", Duration::seconds(86'401)}, Code::kInvalidArgument},
       {"a wait into the past", Upgrade{kWho, "x", Duration::micros(-1)}, Code::kInvalidArgument},
       {"too many locks", many, Code::kTooLarge},
@@ -238,7 +238,8 @@ TEST(lock_codec, the_longest_texts_and_lists_fit_their_records) {
   EXPECT_EQ(run(Acquire{.who = {{}, "p"}, .items = items, .lease = lease}), Code::kOk);
   EXPECT_EQ(run(Acquire{.who = {{}, owner}, .items = items, .wait = lease, .lease = lease}),
             Code::kOk);
-  EXPECT_EQ(run(Resolve{.who = {{}, owner}, .ticket = Ticket(index), .cycle = cycle}), Code::kOk);
+  EXPECT_EQ(run(ResolveDeadlock{.who = {{}, owner}, .ticket = Ticket(index), .cycle = cycle}),
+            Code::kOk);
   state.check_invariants();
 }
 

@@ -14,16 +14,16 @@
 
 namespace quorate::service::lock {
 
-KnotWait knot_wait(GroupId group, const WaitEdges& edges) {
-  KnotWait wait{.group = group,
-                .domain = edges.who.domain,
-                .owner = std::string(edges.who.owner),
-                .ticket = edges.ticket,
-                .since = edges.since,
-                .items = {}};
+BlockedRequest knot_wait(GroupId group, const WaitEdges& edges) {
+  BlockedRequest wait{.group = group,
+                      .domain = edges.who.domain,
+                      .owner = std::string(edges.who.owner),
+                      .ticket = edges.ticket,
+                      .since = edges.since,
+                      .items = {}};
   for (const WaitEdges::Item& item : edges.items) {
-    KnotWait::Item& copy = wait.items.emplace_back(
-        KnotWait::Item{std::string(item.name), item.permits, item.limit, {}});
+    BlockedRequest::Item& copy = wait.items.emplace_back(
+        BlockedRequest::Item{std::string(item.name), item.permits, item.limit, {}});
     for (const Blocker& blocker : item.blockers) {
       copy.blockers.push_back({std::string(blocker.owner), blocker.count});
     }
@@ -31,10 +31,10 @@ KnotWait knot_wait(GroupId group, const WaitEdges& edges) {
   return wait;
 }
 
-void Knot::add(KnotWait wait) {
-  for (const KnotWait::Item& item : wait.items) {
+void DeadlockGraph::add(BlockedRequest wait) {
+  for (const BlockedRequest::Item& item : wait.items) {
     edges_ += item.blockers.size();
-    for (const KnotWait::Blocker& blocker : item.blockers) {
+    for (const BlockedRequest::Blocker& blocker : item.blockers) {
       blockers_.insert(blocker.owner);
     }
   }
@@ -42,13 +42,15 @@ void Knot::add(KnotWait wait) {
   waits_.insert_or_assign(key, std::move(wait));
 }
 
-void Knot::remove(const KnotWait& wait) { waits_.erase(Key(wait.owner, wait.domain)); }
+void DeadlockGraph::remove(const BlockedRequest& wait) {
+  waits_.erase(Key(wait.owner, wait.domain));
+}
 
-std::set<std::string> Knot::nearest(const std::set<std::string>& names, size_t max) const {
+std::set<std::string> DeadlockGraph::nearest(const std::set<std::string>& names, size_t max) const {
   std::vector<std::pair<size_t, std::string_view>> crowds;
   for (const auto& [key, wait] : waits_) {
-    for (const KnotWait::Item& item : wait.items) {
-      for (const KnotWait::Blocker& blocker : item.blockers) {
+    for (const BlockedRequest::Item& item : wait.items) {
+      for (const BlockedRequest::Blocker& blocker : item.blockers) {
         crowds.emplace_back(item.blockers.size(), blocker.owner);
       }
     }
@@ -65,11 +67,11 @@ std::set<std::string> Knot::nearest(const std::set<std::string>& names, size_t m
 
 // Finds the deadlocked owners by elimination. Starts with the set of all waiting owners, and
 // removes those that can make progress. Each removal only visits the requests that it affects.
-std::set<std::string> Knot::stuck() const {
+std::set<std::string> DeadlockGraph::stuck() const {
   // One requested lock, and what the owners that are still stuck withhold from it.
   struct Request {
     std::string_view owner;
-    const KnotWait::Item* item;
+    const BlockedRequest::Item* item;
     size_t blockers = 0;
     uint64_t permits = 0;
     [[nodiscard]] bool is_served() const {
@@ -84,12 +86,12 @@ std::set<std::string> Knot::stuck() const {
   std::deque<Request> requests;
   for (const auto& [key, wait] : waits_) {
     waiters.try_emplace(key.first);
-    for (const KnotWait::Item& item : wait.items) {
+    for (const BlockedRequest::Item& item : wait.items) {
       requests.push_back({key.first, &item});
     }
   }
   for (Request& request : requests) {
-    for (const KnotWait::Blocker& blocker : request.item->blockers) {
+    for (const BlockedRequest::Blocker& blocker : request.item->blockers) {
       if (const auto found = waiters.find(blocker.owner); found != waiters.end()) {
         found->second.blocks.emplace_back(&request, blocker.count);
         if (blocker.count == 0) {
@@ -129,15 +131,15 @@ std::set<std::string> Knot::stuck() const {
   return stuck;
 }
 
-std::vector<std::pair<std::string_view, Knot::Link>> Knot::links_of(
+std::vector<std::pair<std::string_view, DeadlockGraph::CycleEdge>> DeadlockGraph::links_of(
     std::string_view owner, const std::set<std::string>& stuck) const {
-  std::vector<std::pair<std::string_view, Link>> links;
+  std::vector<std::pair<std::string_view, CycleEdge>> links;
   auto at = waits_.lower_bound(Key(owner, DomainId()));
   for (; at != waits_.end() && at->first.first == owner; ++at) {
-    for (const KnotWait::Item& item : at->second.items) {
-      for (const KnotWait::Blocker& blocker : item.blockers) {
+    for (const BlockedRequest::Item& item : at->second.items) {
+      for (const BlockedRequest::Blocker& blocker : item.blockers) {
         if (stuck.contains(blocker.owner)) {
-          links.emplace_back(blocker.owner, Link{&at->second, item.name});
+          links.emplace_back(blocker.owner, CycleEdge{&at->second, item.name});
         }
       }
     }
@@ -146,10 +148,11 @@ std::vector<std::pair<std::string_view, Knot::Link>> Knot::links_of(
 }
 
 // Finds the shortest cycle through `owner`, by a breadth-first search over the deadlocked owners.
-std::vector<Knot::Link> Knot::cycle_through(std::string_view owner,
-                                            const std::set<std::string>& stuck) const {
+std::vector<DeadlockGraph::CycleEdge> DeadlockGraph::cycle_through(
+    std::string_view owner, const std::set<std::string>& stuck) const {
   const std::string start(owner);
-  std::map<std::string_view, std::pair<std::string_view, Link>> reached;  // predecessor and edge
+  std::map<std::string_view, std::pair<std::string_view, CycleEdge>>
+      reached;  // predecessor and edge
   std::deque<std::string_view> line;
   if (stuck.contains(start)) {
     line.push_back(start);
@@ -161,7 +164,7 @@ std::vector<Knot::Link> Knot::cycle_through(std::string_view owner,
       }
     }
   }
-  std::vector<Link> cycle;
+  std::vector<CycleEdge> cycle;
   if (!reached.contains(start)) {
     return cycle;
   }
@@ -174,8 +177,8 @@ std::vector<Knot::Link> Knot::cycle_through(std::string_view owner,
   return cycle;
 }
 
-Knot Knot::both(const Knot& other) const {
-  Knot both;
+DeadlockGraph DeadlockGraph::both(const DeadlockGraph& other) const {
+  DeadlockGraph both;
   for (const auto& [key, wait] : waits_) {
     const auto found = other.waits_.find(key);
     if (found != other.waits_.end() && found->second == wait) {
@@ -187,24 +190,26 @@ Knot Knot::both(const Knot& other) const {
 
 // Returns the youngest wait of the cycle. Ties are broken by domain, ticket and owner, so that the
 // detectors of all nodes choose the same victim.
-const KnotWait& victim_of(const std::vector<Knot::Link>& cycle) {
+const BlockedRequest& victim_of(const std::vector<DeadlockGraph::CycleEdge>& cycle) {
   ASSERT(!cycle.empty());
-  return *std::max_element(cycle.begin(), cycle.end(),
-                           [](const Knot::Link& left, const Knot::Link& right) {
-                             const KnotWait& a = *left.wait;
-                             const KnotWait& b = *right.wait;
-                             return std::tie(a.since, a.domain, a.ticket, a.owner) <
-                                    std::tie(b.since, b.domain, b.ticket, b.owner);
-                           })
+  return *std::max_element(
+              cycle.begin(), cycle.end(),
+              [](const DeadlockGraph::CycleEdge& left, const DeadlockGraph::CycleEdge& right) {
+                const BlockedRequest& a = *left.wait;
+                const BlockedRequest& b = *right.wait;
+                return std::tie(a.since, a.domain, a.ticket, a.owner) <
+                       std::tie(b.since, b.domain, b.ticket, b.owner);
+              })
               ->wait;
 }
 
-std::string text_of(const std::vector<Knot::Link>& cycle) {
-  const bool is_one_domain = std::all_of(cycle.begin(), cycle.end(), [&](const Knot::Link& link) {
-    return link.wait->domain == cycle.front().wait->domain;
-  });
+std::string text_of(const std::vector<DeadlockGraph::CycleEdge>& cycle) {
+  const bool is_one_domain =
+      std::all_of(cycle.begin(), cycle.end(), [&](const DeadlockGraph::CycleEdge& link) {
+        return link.wait->domain == cycle.front().wait->domain;
+      });
   std::vector<CycleStep> steps;
-  for (const Knot::Link& link : cycle) {
+  for (const DeadlockGraph::CycleEdge& link : cycle) {
     const std::string note = " (domain " + std::to_string(link.wait->domain.value()) + ")";
     steps.push_back({link.wait->owner, link.item, is_one_domain ? std::string() : note});
   }
@@ -233,18 +238,18 @@ constexpr Duration kRestPerEdge = Duration::micros(2);
 // The schedule of a group is dropped if this node has been unable to read it as its leader for this
 // long.
 constexpr Duration kUnreadableMax = Duration::seconds(1);
-// The minimum interval between calls of Detector::poll(). The timeouts of a deadlock search are
-// checked only there, so this is also their resolution.
+// The minimum interval between calls of DeadlockDetector::poll(). The timeouts of a deadlock search
+// are checked only there, so this is also their resolution.
 constexpr Duration kDetectorStep = Duration::millis(5);
 
 }  // namespace
 
-Detector::Detector(Proposer& proposer, const Options& options)
+DeadlockDetector::DeadlockDetector(Proposer& proposer, const Options& options)
     : proposer_(proposer), options_(options) {
   proposer_.add_listener(*this);
 }
 
-Detector::~Detector() {
+DeadlockDetector::~DeadlockDetector() {
   lifetime_.end();
   proposer_.remove_listener(*this);
 }
@@ -252,7 +257,7 @@ Detector::~Detector() {
 // Requests a poll if a wait has begun or ended in a group that this node leads. This function also
 // runs after each election, because a new leader always applies an entry of its own. So waits that
 // began under the previous leader are found too.
-void Detector::on_applied(GroupId group) {
+void DeadlockDetector::on_applied(GroupId group) {
   if (has_changes_) {
     return;
   }
@@ -272,7 +277,7 @@ void Detector::on_applied(GroupId group) {
   }
 }
 
-void Detector::note_change() {
+void DeadlockDetector::note_change() {
   has_changes_ = true;
   if (wake_) {
     wake_();
@@ -282,7 +287,7 @@ void Detector::note_change() {
 // Deadlock searches skip groups that respond slowly, so the detector measures response times. It
 // has no clock and learns the time only from poll(), so it asks for regular polls while a query is
 // in flight.
-Instant Detector::next_poll() const {
+Instant DeadlockDetector::next_poll() const {
   Instant next = has_changes_ || search_ != nullptr || questions_ > 0 ? now_ : Instant::never();
   for (const auto& [group, watched] : watched_) {
     if (!watched.again.empty()) {
@@ -299,7 +304,7 @@ Instant Detector::next_poll() const {
 
 // It is safe to start a deadlock search from stale local data. Before the search aborts a wait, it
 // confirms the cycle by reading all the waits of that cycle again.
-void Detector::poll(Instant now) {
+void DeadlockDetector::poll(Instant now) {
   now_ = now;
   has_changes_ = false;
   pass_over_the_slow();
@@ -314,7 +319,7 @@ void Detector::poll(Instant now) {
   if (search_ != nullptr && std::exchange(search_->rounds, 0) == kRoundsAtOnce) {
     follow();
   }
-  auto search = std::make_unique<Search>();
+  auto search = std::make_unique<DeadlockSearch>();
   search->enough = now + options_.asking + question_time() * 3;
   search->give_up = now + options_.search_timeout + question_time() * 5;
   for (uint32_t number = 0; number < proposer_.groups(); ++number) {
@@ -341,8 +346,8 @@ void Detector::poll(Instant now) {
   }
 }
 
-void Detector::watch(GroupId group, const State& state, Instant now) {
-  Watched& watched = watched_[group];
+void DeadlockDetector::watch(GroupId group, const State& state, Instant now) {
+  SearchSchedule& watched = watched_[group];
   watched.read_at = now;
   std::vector<Ticket> tickets;
   state.tickets_after(watched.seen, tickets);
@@ -359,8 +364,9 @@ void Detector::watch(GroupId group, const State& state, Instant now) {
   }
 }
 
-void Detector::pick(GroupId group, const State& state, Instant now, Search& search) {
-  Watched& watched = watched_.at(group);
+void DeadlockDetector::pick(GroupId group, const State& state, Instant now,
+                            DeadlockSearch& search) {
+  SearchSchedule& watched = watched_.at(group);
   const auto has_room = [&search](size_t origins_max) {
     return search.origins.size() < origins_max && search.first.edges() < limits::kLockGraphEdgesMax;
   };
@@ -391,7 +397,7 @@ void Detector::pick(GroupId group, const State& state, Instant now, Search& sear
   }
 }
 
-void Detector::begin(std::unique_ptr<Search> search) {
+void DeadlockDetector::begin(std::unique_ptr<DeadlockSearch> search) {
   ++counts_.searches;
   search_ = std::move(search);
   search_->number = ++last_search_;
@@ -406,8 +412,8 @@ void Detector::begin(std::unique_ptr<Search> search) {
 
 // Follows the wait-for graph one step further, by asking what the newly found blockers are waiting
 // for. If there are no new blockers, the search confirms a suspected deadlock, or ends.
-void Detector::follow() {
-  Search& search = *search_;
+void DeadlockDetector::follow() {
+  DeadlockSearch& search = *search_;
   // A small search needs no more rest than the usual time between two polls.
   rests_until_ = now_ + kRestPerEdge * static_cast<int64_t>(search.first.edges()) - kDetectorStep;
   std::set<std::string> names = search.first.blockers();
@@ -432,7 +438,7 @@ void Detector::follow() {
   }
 }
 
-void Detector::note_cut() {
+void DeadlockDetector::note_cut() {
   if (!search_->is_cut) {
     ++counts_.given_up;
   }
@@ -441,8 +447,8 @@ void Detector::note_cut() {
 
 // Asks every group for the waits of the owners in `names`, because an owner may wait in any group.
 // The last response may arrive synchronously, and end the search before this function returns.
-void Detector::ask(const std::set<std::string>& names) {
-  Edges edges;
+void DeadlockDetector::ask(const std::set<std::string>& names) {
+  GetWaitEdges edges;
   for (const std::string& name : names) {
     edges.owners.push_back(name);
     search_->asked.insert(name);
@@ -462,26 +468,27 @@ void Detector::ask(const std::set<std::string>& names) {
   for (const GroupId group : std::set(search_->awaited)) {
     paces_[group].asked = now_;
     ++questions_;
-    proposer_.query({.group = group,
-                     .service = ServiceId::kLock,
-                     .mode = {},
-                     .body = body,
-                     .timeout = options_.answer + question_time() * 2},
-                    lifetime_.guard([this, number, group](const Status& status,
-                                                          std::string_view bytes, const Origin&) {
-                      on_answer(number, group, status, bytes);
-                    }));
+    proposer_.query(
+        {.group = group,
+         .service = ServiceId::kLock,
+         .mode = {},
+         .body = body,
+         .timeout = options_.answer + question_time() * 2},
+        lifetime_.guard([this, number, group](const Status& status, std::string_view bytes,
+                                              const AnswerOrigin&) {
+          on_answer(number, group, status, bytes);
+        }));
   }
 }
 
-void Detector::on_answer(uint64_t number, GroupId group, const Status& status,
-                         std::string_view bytes) {
+void DeadlockDetector::on_answer(uint64_t number, GroupId group, const Status& status,
+                                 std::string_view bytes) {
   --questions_;
   if (!hear(number, group, status.ok())) {
     return;
   }
   const Answer answer = status.ok() ? read_answer<Answer>(bytes) : Answer(status);
-  const Graph* const graph = std::get_if<Graph>(&answer);
+  const WaitGraphPage* const graph = std::get_if<WaitGraphPage>(&answer);
   if (graph == nullptr) {
     search_->silent.insert(group);
   }
@@ -496,8 +503,8 @@ void Detector::on_answer(uint64_t number, GroupId group, const Status& status,
   }
 }
 
-bool Detector::hear(uint64_t number, GroupId group, bool is_answered) {
-  Pace& pace = paces_[group];
+bool DeadlockDetector::hear(uint64_t number, GroupId group, bool is_answered) {
+  GroupLatency& pace = paces_[group];
   if (is_answered) {
     pace.took = now_ - pace.asked;
   }
@@ -513,12 +520,12 @@ bool Detector::hear(uint64_t number, GroupId group, bool is_answered) {
   return search_ != nullptr && search_->number == number && search_->awaited.erase(group) != 0;
 }
 
-void Detector::pass_over_the_slow() {
+void DeadlockDetector::pass_over_the_slow() {
   if (search_ == nullptr) {
     return;
   }
   const size_t passed_over = std::erase_if(search_->awaited, [this](GroupId group) {
-    Pace& pace = paces_[group];
+    GroupLatency& pace = paces_[group];
     if (now_ - pace.asked < options_.prompt + std::max(pace.took * 2, question_time())) {
       return false;
     }
@@ -534,8 +541,8 @@ void Detector::pass_over_the_slow() {
   }
 }
 
-void Detector::add_graph(GroupId group, const Graph& graph) {
-  Knot& knot = search_->pass == Pass::kAsk ? search_->first : search_->second;
+void DeadlockDetector::add_graph(GroupId group, const WaitGraphPage& graph) {
+  DeadlockGraph& knot = search_->pass == SearchPhase::kAsk ? search_->first : search_->second;
   for (const WaitEdges& wait : graph.waits) {
     if (search_->edges + wait.size() > limits::kLockGraphEdgesMax) {
       note_cut();
@@ -546,18 +553,18 @@ void Detector::add_graph(GroupId group, const Graph& graph) {
   }
 }
 
-void Detector::end_round() {
+void DeadlockDetector::end_round() {
   if (search_->silent.size() == proposer_.groups()) {
     search_.reset();  // no group is reachable; an immediate retry would not help
-  } else if (search_->pass == Pass::kConfirm) {
+  } else if (search_->pass == SearchPhase::kConfirm) {
     resolve();
   } else if (++search_->rounds < kRoundsAtOnce) {
     follow();
   }  // otherwise the next poll continues the search
 }
 
-void Detector::confirm(const std::set<std::string>& stuck) {
-  search_->pass = Pass::kConfirm;
+void DeadlockDetector::confirm(const std::set<std::string>& stuck) {
+  search_->pass = SearchPhase::kConfirm;
   search_->edges = 0;
   ask(stuck);
 }
@@ -565,29 +572,29 @@ void Detector::confirm(const std::set<std::string>& stuck) {
 // Aborts one wait in each confirmed cycle. Aborting a wait may unblock other owners, so the stuck
 // owners are computed again after each victim. One wait can be part of several cycles, so the loop
 // repeats until no cycle passes through the origin (the wait that started the search).
-void Detector::resolve() {
-  const std::unique_ptr<Search> search = std::move(search_);
+void DeadlockDetector::resolve() {
+  const std::unique_ptr<DeadlockSearch> search = std::move(search_);
   const std::set<std::string> seemed = search->first.stuck();
-  Knot knot = search->first.both(search->second);
+  DeadlockGraph knot = search->first.both(search->second);
   std::set<std::string> stuck = knot.stuck();
   const uint64_t found = counts_.found;
   size_t work = 0;
   // The work limit may end this loop early, so it must not always begin with the same origins.
-  std::vector<Begun>& origins = search->origins;
+  std::vector<NewWait>& origins = search->origins;
   if (knot.edges() * origins.size() > kResolvedEdgesMax) {
     const auto first = static_cast<ptrdiff_t>(mix64(search->number) % origins.size());
     std::ranges::rotate(origins, origins.begin() + first);
   }
-  for (const Begun& origin : origins) {
+  for (const NewWait& origin : origins) {
     const uint64_t found_before = counts_.found;
     while (stuck.contains(origin.owner) && work <= kResolvedEdgesMax) {
       work += knot.edges();
-      const std::vector<Knot::Link> cycle = knot.cycle_through(origin.owner, stuck);
+      const std::vector<DeadlockGraph::CycleEdge> cycle = knot.cycle_through(origin.owner, stuck);
       if (cycle.empty()) {
         break;
       }
       refuse(cycle, origin);
-      const KnotWait victim = victim_of(cycle);
+      const BlockedRequest victim = victim_of(cycle);
       knot.remove(victim);
       stuck = knot.stuck();
     }
@@ -605,7 +612,7 @@ void Detector::resolve() {
   }
 }
 
-void Detector::search_again(const Begun& origin) {
+void DeadlockDetector::search_again(const NewWait& origin) {
   const auto watched = watched_.find(origin.group);
   if (watched != watched_.end()) {
     watched->second.again.push_back(origin.ticket);
@@ -616,12 +623,14 @@ void Detector::search_again(const Begun& origin) {
 // Aborts the youngest wait of the cycle, and then searches again from `origin`. The graph has edges
 // only to a waiter's nearest blockers in the queue. Once the victim has left the queue, new edges
 // may appear and form another cycle.
-void Detector::refuse(const std::vector<Knot::Link>& cycle, const Begun& origin) {
+void DeadlockDetector::refuse(const std::vector<DeadlockGraph::CycleEdge>& cycle,
+                              const NewWait& origin) {
   ++counts_.found;
-  const KnotWait& victim = victim_of(cycle);
+  const BlockedRequest& victim = victim_of(cycle);
   const std::string text = text_of(cycle);
   std::string body;
-  write_verb<Command>(Command(Resolve{{victim.domain, victim.owner}, victim.ticket, text}), body);
+  write_verb<Command>(Command(ResolveDeadlock{{victim.domain, victim.owner}, victim.ticket, text}),
+                      body);
   proposer_.propose({.group = victim.group,
                      .service = ServiceId::kLock,
                      .session = {},
@@ -629,10 +638,10 @@ void Detector::refuse(const std::vector<Knot::Link>& cycle, const Begun& origin)
                      .body = body,
                      .timeout = options_.search_timeout + question_time()},
                     [this, origin, alive = lifetime_.observe()](
-                        const Status& status, std::string_view bytes, const Origin&) {
+                        const Status& status, std::string_view bytes, const AnswerOrigin&) {
                       const Answer answer =
                           status.ok() ? read_answer<Answer>(bytes) : Answer(status);
-                      const Cancelled* const done = std::get_if<Cancelled>(&answer);
+                      const CancelResult* const done = std::get_if<CancelResult>(&answer);
                       if (alive && done != nullptr) {
                         if (done->cancelled) {
                           ++counts_.resolved;

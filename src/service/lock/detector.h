@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Detector: finds deadlocks that span several lock domains, whether in one Raft group or in
+// DeadlockDetector: finds deadlocks that span several lock domains, whether in one Raft group or in
 // several. It resolves each deadlock by aborting one wait (a blocked lock request). A ticket is the
-// sequence number of a request, and a Knot is a partial copy of the wait-for graph.
+// sequence number of a request, and a DeadlockGraph is a partial copy of the wait-for graph.
 //
 // Each node runs one detector for the groups that it leads. Within a domain, a wait that would
 // close a cycle is rejected immediately (wait_graph.h). A cycle across domains cannot be seen when
@@ -10,10 +10,12 @@
 // due at the same time share one search:
 //
 //   ask      query all groups for the waits of the blocking owners; repeat until no new owner
-//            appears                                                                (first Knot)
+//            appears                                                                (first
+//            DeadlockGraph)
 //   decide   compute the owners that can never continue; if there are none, stop
 //   confirm  query all groups again for the stuck owners; keep only the waits that have not
-//            changed                                                                (second Knot)
+//            changed                                                                (second
+//            DeadlockGraph)
 //   resolve  abort the youngest wait of each cycle, if it still has the same ticket
 //
 // There are no false positives. A wait that is read twice with the same ticket existed for the
@@ -29,9 +31,9 @@
 //
 // A search works with an incomplete graph if a group does not respond, if there are too many owners
 // or edges, or if time runs out. Owners that were not read are assumed not to be deadlocked (see
-// Knot), so every reported deadlock is real. A lock with thousands of waiters thus does not prevent
-// the detection of other cycles. If a group is unusually slow, for example because it has no
-// leader, all searches skip it until its pending query returns, and are then repeated.
+// DeadlockGraph), so every reported deadlock is real. A lock with thousands of waiters thus does
+// not prevent the detection of other cycles. If a group is unusually slow, for example because it
+// has no leader, all searches skip it until its pending query returns, and are then repeated.
 //
 // The detector reads and proposes through the Proposer and has no clock of its own. It requests a
 // poll when a wait begins or ends, when a wait is due for a search, and while a search is running.
@@ -59,8 +61,8 @@
 
 namespace quorate::service::lock {
 
-// Knot: a partial copy of the wait-for graph, collected from several domains and groups, from which
-// the deadlocked owners are computed. It performs no I/O.
+// DeadlockGraph: a partial copy of the wait-for graph, collected from several domains and groups,
+// from which the deadlocked owners are computed. It performs no I/O.
 //
 // The algorithm is that of wait_graph.h, extended to several domains. Owners with the same name in
 // different domains count as one client. An owner is "free" if it does not wait, or if all its
@@ -70,7 +72,7 @@ namespace quorate::service::lock {
 
 // One blocked lock request and the owners that block it, as read from a group. Unlike the response
 // (WaitEdges), it owns its strings.
-struct KnotWait {
+struct BlockedRequest {
   struct Blocker {
     std::string owner;
     uint64_t count = 0;
@@ -89,23 +91,23 @@ struct KnotWait {
   Ticket ticket = {};
   Stamp since = {};
   std::vector<Item> items;
-  bool operator==(const KnotWait&) const = default;
+  bool operator==(const BlockedRequest&) const = default;
 };
 
-[[nodiscard]] KnotWait knot_wait(GroupId group, const WaitEdges& edges);
+[[nodiscard]] BlockedRequest knot_wait(GroupId group, const WaitEdges& edges);
 
-class Knot {
+class DeadlockGraph {
  public:
   // One edge of a cycle: `wait` is blocked on the lock named `item`. The owner of the next link
   // holds that lock, or is ahead in its queue.
-  struct Link {
-    const KnotWait* wait = nullptr;
+  struct CycleEdge {
+    const BlockedRequest* wait = nullptr;
     std::string_view item = {};
   };
 
   // Adds a wait. It replaces any earlier wait of the same owner in the same domain.
-  void add(KnotWait wait);
-  void remove(const KnotWait& wait);
+  void add(BlockedRequest wait);
+  void remove(const BlockedRequest& wait);
   // Returns the names of all owners that block one of the waits, including removed waits.
   [[nodiscard]] const std::set<std::string>& blockers() const { return blockers_; }
   // Chooses at most `max` of the owners in `names` for the deadlock search to follow. An owner is
@@ -118,29 +120,29 @@ class Knot {
   [[nodiscard]] std::set<std::string> stuck() const;
   // Returns the shortest cycle through the owner, in which each wait is blocked by the next. The
   // result is empty if the owner is not in a cycle, even if it waits for an owner that is.
-  [[nodiscard]] std::vector<Link> cycle_through(std::string_view owner,
-                                                const std::set<std::string>& stuck) const;
+  [[nodiscard]] std::vector<CycleEdge> cycle_through(std::string_view owner,
+                                                     const std::set<std::string>& stuck) const;
   // Returns the intersection of the two graphs: the waits that are identical in both.
-  [[nodiscard]] Knot both(const Knot& other) const;
+  [[nodiscard]] DeadlockGraph both(const DeadlockGraph& other) const;
 
  private:
   using Key = std::pair<std::string, DomainId>;
   // Returns the edges from `owner` to the owners in `stuck` that block it.
-  [[nodiscard]] std::vector<std::pair<std::string_view, Link>> links_of(
+  [[nodiscard]] std::vector<std::pair<std::string_view, CycleEdge>> links_of(
       std::string_view owner, const std::set<std::string>& stuck) const;
 
-  std::map<Key, KnotWait> waits_;
+  std::map<Key, BlockedRequest> waits_;
   std::set<std::string> blockers_;
   size_t edges_ = 0;
 };
 
 // Returns the wait to abort: the one in the cycle that began last, by its log timestamp.
-[[nodiscard]] const KnotWait& victim_of(const std::vector<Knot::Link>& cycle);
+[[nodiscard]] const BlockedRequest& victim_of(const std::vector<DeadlockGraph::CycleEdge>& cycle);
 // Formats a cycle as "a waits for x of b, b waits for y of a", where a and b are owners, and x and
 // y are locks. If the cycle spans several domains, each lock is followed by its domain.
-[[nodiscard]] std::string text_of(const std::vector<Knot::Link>& cycle);
+[[nodiscard]] std::string text_of(const std::vector<DeadlockGraph::CycleEdge>& cycle);
 
-class Detector final : public Companion, private AppliedListener {
+class DeadlockDetector final : public Companion, private AppliedListener {
  public:
   struct Options {
     // How long a lock request waits before it is first checked for a deadlock.
@@ -183,11 +185,11 @@ class Detector final : public Companion, private AppliedListener {
     }
   };
 
-  Detector(Proposer& proposer, const Options& options);
-  explicit Detector(Proposer& proposer) : Detector(proposer, Options{}) {}
-  ~Detector() override;
-  Detector(const Detector&) = delete;
-  Detector& operator=(const Detector&) = delete;
+  DeadlockDetector(Proposer& proposer, const Options& options);
+  explicit DeadlockDetector(Proposer& proposer) : DeadlockDetector(proposer, Options{}) {}
+  ~DeadlockDetector() override;
+  DeadlockDetector(const DeadlockDetector&) = delete;
+  DeadlockDetector& operator=(const DeadlockDetector&) = delete;
 
   void poll(Instant now) override;
   [[nodiscard]] Instant next_poll() const override;
@@ -199,7 +201,7 @@ class Detector final : public Companion, private AppliedListener {
   // The schedule of deadlock searches for one group that this node leads. `young` lists the blocked
   // requests (waits) that have not been checked for a deadlock yet, and `old` lists the others.
   // Each entry has the time of the next search and the id (ticket) of the wait.
-  struct Watched {
+  struct SearchSchedule {
     Ticket seen = {};
     Instant read_at = {};
     uint64_t wake_count = 0;  // State::wake_count(), as of the last poll
@@ -207,27 +209,27 @@ class Detector final : public Companion, private AppliedListener {
     std::deque<std::pair<Instant, Ticket>> old;  // already searched at least once
     std::vector<Ticket> again;                   // waits to search again at the next poll
   };
-  struct Begun {
+  struct NewWait {
     GroupId group = {};
     Ticket ticket = {};
     std::string owner;
   };
   // Tracks how fast a group responds, so that searches can skip a group that is unusually slow.
-  struct Pace {
+  struct GroupLatency {
     Instant asked = {};
     Duration took = {};           // duration of the last query
     bool is_passed_over = false;  // skipped until the pending query returns
   };
-  enum class Pass : uint8_t { kAsk, kConfirm };
-  struct Search {
+  enum class SearchPhase : uint8_t { kAsk, kConfirm };
+  struct DeadlockSearch {
     uint64_t number = 0;
     Instant enough = {};
     Instant give_up = {};
-    Pass pass = Pass::kAsk;
-    std::vector<Begun> origins;  // the waits that started this search
+    SearchPhase pass = SearchPhase::kAsk;
+    std::vector<NewWait> origins;  // the waits that started this search
     std::set<std::string> asked;
-    Knot first;
-    Knot second;
+    DeadlockGraph first;
+    DeadlockGraph second;
     std::set<GroupId> silent;   // groups that this search no longer queries
     std::set<GroupId> awaited;  // groups that have not responded in this round
     size_t edges = 0;           // edges received in this pass
@@ -242,8 +244,8 @@ class Detector final : public Companion, private AppliedListener {
   void on_applied(GroupId group) override;
   void note_change();
   void watch(GroupId group, const State& state, Instant now);
-  void pick(GroupId group, const State& state, Instant now, Search& search);
-  void begin(std::unique_ptr<Search> search);
+  void pick(GroupId group, const State& state, Instant now, DeadlockSearch& search);
+  void begin(std::unique_ptr<DeadlockSearch> search);
   void follow();
   void ask(const std::set<std::string>& names);
   void note_cut();
@@ -251,21 +253,21 @@ class Detector final : public Companion, private AppliedListener {
   [[nodiscard]] bool hear(uint64_t search, GroupId group, bool is_answered);
   void pass_over_the_slow();
   void on_answer(uint64_t search, GroupId group, const Status& status, std::string_view bytes);
-  void add_graph(GroupId group, const Graph& graph);
+  void add_graph(GroupId group, const WaitGraphPage& graph);
   void end_round();
   void confirm(const std::set<std::string>& stuck);
   void resolve();
-  void refuse(const std::vector<Knot::Link>& cycle, const Begun& origin);
+  void refuse(const std::vector<DeadlockGraph::CycleEdge>& cycle, const NewWait& origin);
   // Makes the next poll check the blocked request `origin` for a deadlock again, if it still waits.
-  void search_again(const Begun& origin);
+  void search_again(const NewWait& origin);
 
   Proposer& proposer_;
   const Options options_;
   UniqueFunction<void()> wake_;
   Instant now_ = {};  // time of the last poll
-  std::map<GroupId, Watched> watched_;
-  std::map<GroupId, Pace> paces_;
-  std::unique_ptr<Search> search_;
+  std::map<GroupId, SearchSchedule> watched_;
+  std::map<GroupId, GroupLatency> paces_;
+  std::unique_ptr<DeadlockSearch> search_;
   uint64_t last_search_ = 0;
   Instant rests_until_ = {};  // no search begins before this time
   size_t questions_ = 0;      // queries in flight

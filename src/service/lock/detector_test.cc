@@ -50,7 +50,7 @@ class Groups final : public NotifyingProposer, public AnswerSink {
     answer(query, std::move(done));
   }
   LocalRead read_here(GroupId group, ServiceId service, ReadMode) override {
-    const Hosted* const here =
+    const AnyMachine* const here =
         led_elsewhere.contains(group) ? nullptr : machine(group).service(service);
     return {here, now, {group, index_, {}, NodeId(1)}};
   }
@@ -68,7 +68,7 @@ class Groups final : public NotifyingProposer, public AnswerSink {
     write_verb<Command>(command, body);
     Answer said;
     propose({.group = group_of(domain), .service = ServiceId::kLock, .session = {}, .body = body},
-            [&](const Status&, std::string_view bytes, const Origin&) {
+            [&](const Status&, std::string_view bytes, const AnswerOrigin&) {
               said = read_answer<Answer>(bytes);
               if (const Status* const refusal = std::get_if<Status>(&said)) {
                 said = Status(refusal->code(), refusal->message());
@@ -125,13 +125,13 @@ class DetectorTest : public ::testing::Test {
   }
   [[nodiscard]] std::string wait_of(uint32_t domain, std::string_view owner) {
     std::string body;
-    write_verb<Query>(Query(WaitOf{who(domain, owner)}), body);
+    write_verb<Query>(Query(GetWait{who(domain, owner)}), body);
     std::string said;
     const state::Query query{.group = Groups::group_of(DomainId(domain)),
                              .service = ServiceId::kLock,
                              .mode = {},
                              .body = body};
-    groups.query(query, [&](const Status&, std::string_view bytes, const Origin&) {
+    groups.query(query, [&](const Status&, std::string_view bytes, const AnswerOrigin&) {
       const Answer answer = read_answer<Answer>(bytes);
       const WaitStatus* const status = std::get_if<WaitStatus>(&answer);
       said = status == nullptr ? "lost" : std::string(name_of(status->state));
@@ -163,7 +163,7 @@ class DetectorTest : public ::testing::Test {
   }
 
   Groups groups;
-  Detector detector{groups};
+  DeadlockDetector detector{groups};
   Instant now = Instant::from_nanos(1'000'000'000);
 };
 
@@ -178,7 +178,7 @@ TEST_F(DetectorTest, a_deadlock_across_two_groups_aborts_its_youngest_wait) {
             "deadlock: b waits for x (domain 1) of a, a waits for y (domain 2) of b");
   EXPECT_EQ(detector.counts().found, 1u);
   EXPECT_EQ(detector.counts().resolved, 1u);
-  (void)groups.apply(DomainId(2), Close{who(2, "b")});
+  (void)groups.apply(DomainId(2), CloseOwner{who(2, "b")});
   EXPECT_EQ(wait_of(2, "a"), "granted");
 }
 
@@ -371,8 +371,8 @@ TEST_F(DetectorTest, an_unresponsive_group_delays_only_the_search_that_queried_i
   EXPECT_EQ(detector.counts().found, 1u);
   EXPECT_EQ(wait_of(1, "b").substr(0, 8), "deadlock");
   ASSERT_EQ(groups.held.size(), 1u) << "it is asked nothing more";
-  (void)groups.apply(DomainId(1), Close{who(1, "b")});
-  (void)groups.apply(DomainId(2), Close{who(2, "b")});
+  (void)groups.apply(DomainId(1), CloseOwner{who(1, "b")});
+  (void)groups.apply(DomainId(2), CloseOwner{who(2, "b")});
 
   (void)acquire(3, "c", "z");
   (void)acquire(2, "c", "y");
@@ -470,7 +470,7 @@ TEST_F(DetectorTest, is_not_busy_when_nobody_waits) {
   (void)acquire(1, "b", "x");
   pass({});
   EXPECT_LT(detector.next_poll(), Instant::never());
-  (void)groups.apply(DomainId(1), Close{who(1, "b")});
+  (void)groups.apply(DomainId(1), CloseOwner{who(1, "b")});
   pass({});
   EXPECT_EQ(detector.next_poll(), Instant::never());
 }
@@ -502,7 +502,8 @@ TEST_F(DetectorTest, a_new_leader_searches_the_waits_of_its_predecessor) {
 
 // ---- the knot search on its own ----------------------------------------------------------------
 
-KnotWait wait_for(std::string owner, uint32_t domain, std::vector<KnotWait::Blocker> blockers) {
+BlockedRequest wait_for(std::string owner, uint32_t domain,
+                        std::vector<BlockedRequest::Blocker> blockers) {
   return {.group = GroupId(1),
           .domain = DomainId(domain),
           .owner = std::move(owner),
@@ -512,7 +513,7 @@ KnotWait wait_for(std::string owner, uint32_t domain, std::vector<KnotWait::Bloc
 }
 
 TEST(deadlock_graph, an_owner_whose_waits_were_not_read_counts_as_not_blocked) {
-  Knot knot;
+  DeadlockGraph knot;
   knot.add(wait_for("a", 1, {{"b", 0}}));
   EXPECT_TRUE(knot.stuck().empty());
   EXPECT_EQ(knot.blockers(), std::set<std::string>{"b"});
@@ -521,7 +522,7 @@ TEST(deadlock_graph, an_owner_whose_waits_were_not_read_counts_as_not_blocked) {
 }
 
 TEST(deadlock_graph, an_owner_that_waits_for_a_cycle_is_blocked_but_not_part_of_it) {
-  Knot knot;
+  DeadlockGraph knot;
   knot.add(wait_for("a", 1, {{"b", 0}}));
   knot.add(wait_for("b", 2, {{"a", 0}}));
   knot.add(wait_for("c", 1, {{"a", 0}}));
@@ -532,7 +533,7 @@ TEST(deadlock_graph, an_owner_that_waits_for_a_cycle_is_blocked_but_not_part_of_
 }
 
 TEST(deadlock_graph, an_owner_with_two_waits_is_unblocked_only_when_both_are_granted) {
-  Knot knot;
+  DeadlockGraph knot;
   knot.add(wait_for("a", 1, {{"free", 0}}));
   knot.add(wait_for("a", 2, {{"b", 0}}));
   knot.add(wait_for("b", 1, {{"a", 0}}));
@@ -542,8 +543,8 @@ TEST(deadlock_graph, an_owner_with_two_waits_is_unblocked_only_when_both_are_gra
 }
 
 TEST(deadlock_graph, the_youngest_wait_is_the_victim_wherever_the_search_starts) {
-  Knot knot;
-  KnotWait young = wait_for("b", 2, {{"a", 0}});
+  DeadlockGraph knot;
+  BlockedRequest young = wait_for("b", 2, {{"a", 0}});
   young.since = Stamp::from_millis(5);
   knot.add(wait_for("a", 1, {{"b", 0}}));
   knot.add(young);

@@ -27,7 +27,7 @@ namespace {
   return true;
 }();
 
-using Said = Model::Said;
+using ModelResult = Model::ModelResult;
 
 constexpr Duration kDay = Duration::seconds(86'400);
 constexpr size_t kOwnersOfModel = 7;
@@ -37,21 +37,21 @@ std::string owner_name(uint64_t number) { return "o" + std::to_string(number); }
 // The locks with the highest numbers are mostly used as semaphores.
 std::string lock_name(uint64_t number) { return "l" + std::to_string(number); }
 
-Said said_of(const Answer& answer) {
-  if (const Acquired* const acquired = std::get_if<Acquired>(&answer)) {
-    return acquired->granted ? Said::kGranted : Said::kQueued;
+ModelResult said_of(const Answer& answer) {
+  if (const AcquireResult* const acquired = std::get_if<AcquireResult>(&answer)) {
+    return acquired->granted ? ModelResult::kGranted : ModelResult::kQueued;
   }
   const Status& status = std::get<Status>(answer);
-  return status.code() == Code::kDeadlock             ? Said::kDeadlock
-         : status.message() == "the lock is not free" ? Said::kBusy
-                                                      : Said::kRefused;
+  return status.code() == Code::kDeadlock             ? ModelResult::kDeadlock
+         : status.message() == "the lock is not free" ? ModelResult::kBusy
+                                                      : ModelResult::kRefused;
 }
 
 class Game {
  public:
   explicit Game(uint64_t seed) : prng_(seed), seed_(seed) {
     for (uint64_t number = 0; number < kOwnersOfModel; ++number) {
-      (void)apply(Open{{DomainId(), keep(owner_name(number))}, kDay});
+      (void)apply(OpenOwner{{DomainId(), keep(owner_name(number))}, kDay});
     }
   }
 
@@ -94,12 +94,12 @@ class Game {
   }
 
   // Every token must be larger than all earlier ones, unless the lock was only re-entered.
-  void check(const Answer& answer, Said expected, bool is_fresh) {
+  void check(const Answer& answer, ModelResult expected, bool is_fresh) {
     EXPECT_EQ(said_of(answer), expected) << "seed " << seed_ << " index " << index_.value();
-    deadlocks += expected == Said::kDeadlock ? 1 : 0;
-    queued += expected == Said::kQueued ? 1 : 0;
-    if (expected == Said::kGranted && is_fresh) {
-      const Token token = std::get<Acquired>(answer).token;
+    deadlocks += expected == ModelResult::kDeadlock ? 1 : 0;
+    queued += expected == ModelResult::kQueued ? 1 : 0;
+    if (expected == ModelResult::kGranted && is_fresh) {
+      const Token token = std::get<AcquireResult>(answer).token;
       EXPECT_GT(token, newest_) << "seed " << seed_ << " index " << index_.value();
       newest_ = token;
     }
@@ -119,7 +119,7 @@ class Game {
       command.items.push_back({keep(it.name), it.mode, it.permits, it.limit});
       is_fresh = is_fresh || !holds(owner, it.name);
     }
-    const Said expected = model_.acquire(owner, items, command.wait == kDay);
+    const ModelResult expected = model_.acquire(owner, items, command.wait == kDay);
     check(apply(command), expected, is_fresh);
   }
   bool holds(const std::string& owner, const std::string& name) const {
@@ -140,7 +140,7 @@ class Game {
   void upgrade(const std::string& owner, const std::string& name) {
     const Duration wait = prng_.bernoulli(4, 5) ? kDay : Duration();
     const std::vector<std::string> before = model_.holders(name);
-    const Said expected = model_.upgrade(owner, name, wait == kDay);
+    const ModelResult expected = model_.upgrade(owner, name, wait == kDay);
     check(apply(Upgrade{who(owner), keep(name), wait}), expected, before != model_.holders(name));
   }
   void downgrade(const std::string& owner, const std::string& name) {
@@ -152,11 +152,11 @@ class Game {
     const uint64_t count = prng_.below(3);
     const bool expected = model_.release(owner, name, count);
     const Answer answer = apply(Release{who(owner), keep(name), count, {}});
-    EXPECT_EQ(std::holds_alternative<Released>(answer), expected);
+    EXPECT_EQ(std::holds_alternative<ReleaseResult>(answer), expected);
   }
   void cancel(const std::string& owner) {
     const bool expected = model_.cancel(owner);
-    EXPECT_EQ(std::get<Cancelled>(apply(Cancel{who(owner), {}})).cancelled, expected);
+    EXPECT_EQ(std::get<CancelResult>(apply(Cancel{who(owner), {}})).cancelled, expected);
   }
   void rare(const std::string& owner, const std::string& name) {
     if (prng_.bernoulli(1, 3)) {
@@ -164,8 +164,8 @@ class Game {
       (void)apply(Break{DomainId(), keep(name), {}});
     } else if (prng_.bernoulli(1, 3)) {
       model_.end(owner);
-      (void)apply(Close{who(owner)});
-      (void)apply(Open{who(owner), kDay});
+      (void)apply(CloseOwner{who(owner)});
+      (void)apply(OpenOwner{who(owner), kDay});
     }
   }
 
@@ -257,7 +257,7 @@ class Story {
   Command command() {
     texts_.clear();
     switch (prng_.below(12)) {
-      case 0: return Open{who(), lease()};
+      case 0: return OpenOwner{who(), lease()};
       case 1: return Renew{who()};
       case 2: return Release{who(), name(), prng_.below(2), {}};
       case 3: return Release{who(), name(), 0, {}};
@@ -279,9 +279,9 @@ class Story {
   std::deque<std::string> texts_;
 };
 
-std::unique_ptr<Hosted> make() { return host<State>(); }
+std::unique_ptr<AnyMachine> make() { return host<State>(); }
 
-std::string image_of(Hosted& machine) {
+std::string image_of(AnyMachine& machine) {
   std::string image;
   const std::unique_ptr<SnapshotSource> source = machine.freeze();
   while (source->next(256, image)) {
@@ -289,7 +289,7 @@ std::string image_of(Hosted& machine) {
   return image;
 }
 
-Status restore(Hosted& machine, std::string_view image) {
+Status restore(AnyMachine& machine, std::string_view image) {
   machine.restore_begin();
   RETURN_IF_ERROR(machine.restore_piece(image));
   return machine.restore_end();
@@ -299,8 +299,8 @@ TEST(lock_model, replicas_agree_even_through_snapshots_taken_during_writes) {
   for (uint64_t seed = 1; seed <= 30; ++seed) {
     Story story(seed);
     Prng prng(testing::seed(seed));
-    const std::unique_ptr<Hosted> leader = make();
-    std::unique_ptr<Hosted> follower = make();
+    const std::unique_ptr<AnyMachine> leader = make();
+    std::unique_ptr<AnyMachine> follower = make();
     for (uint64_t index = 1; index <= 1'000; ++index) {
       const std::string body = story.next();
       std::string answer;
@@ -335,7 +335,7 @@ TEST(lock_model, a_lease_counts_from_now_or_from_the_end_of_the_wait_that_it_cov
       for (uint64_t number = 0; number < 2 * 15; ++number) {
         const std::string name = owner_name(number / 2);
         const OwnerRef who{DomainId(static_cast<uint32_t>(number % 2)), name};
-        const Answer answer = state.query(OwnerOf{who, {}}, story.now());
+        const Answer answer = state.query(GetOwner{who, {}}, story.now());
         if (const OwnerDetails* const owner = std::get_if<OwnerDetails>(&answer)) {
           const bool covers = owner->is_transient && owner->wait.state == WaitState::kWaiting;
           const Stamp from = covers ? std::max(story.now(), owner->wait.deadline) : story.now();
@@ -349,7 +349,7 @@ TEST(lock_model, a_lease_counts_from_now_or_from_the_end_of_the_wait_that_it_cov
 
 TEST(lock_model, a_snapshot_is_unaffected_by_later_writes) {
   Story story(7);
-  const std::unique_ptr<Hosted> machine = make();
+  const std::unique_ptr<AnyMachine> machine = make();
   std::unique_ptr<SnapshotSource> source;
   std::string image;
   uint64_t digest_then = 0;
@@ -363,7 +363,7 @@ TEST(lock_model, a_snapshot_is_unaffected_by_later_writes) {
     }
     if (source != nullptr && !source->next(32, image)) {
       source.reset();
-      const std::unique_ptr<Hosted> fresh = make();
+      const std::unique_ptr<AnyMachine> fresh = make();
       ASSERT_TRUE(restore(*fresh, image).ok());
       fresh->check_invariants();
       ASSERT_EQ(fresh->digest(), digest_then);

@@ -34,23 +34,23 @@ class Model {
     uint64_t count = 0;
     uint64_t limit = 0;
   };
-  enum class Said { kGranted, kQueued, kBusy, kDeadlock, kRefused };
+  enum class ModelResult { kGranted, kQueued, kBusy, kDeadlock, kRefused };
 
-  Said acquire(const std::string& owner, const std::vector<Item>& items, bool may_wait) {
+  ModelResult acquire(const std::string& owner, const std::vector<Item>& items, bool may_wait) {
     if (waits_of(owner) != nullptr || std::any_of(items.begin(), items.end(), [&](const Item& it) {
           return !suits(owner, it);
         })) {
-      return Said::kRefused;
+      return ModelResult::kRefused;
     }
     return ask({owner, false, items}, may_wait);
   }
-  Said upgrade(const std::string& owner, const std::string& name, bool may_wait) {
+  ModelResult upgrade(const std::string& owner, const std::string& name, bool may_wait) {
     const Hold* const held = find(owner, name);
     if (held == nullptr || waits_of(owner) != nullptr || held->limit != 0) {
-      return Said::kRefused;
+      return ModelResult::kRefused;
     }
     if (held->mode == Mode::kExclusive) {
-      return Said::kGranted;
+      return ModelResult::kGranted;
     }
     return ask({owner, true, {{name, Mode::kExclusive, 0, 0}}}, may_wait);
   }
@@ -160,20 +160,22 @@ class Model {
     return true;
   }
 
-  Said ask(const Wait& wait, bool may_wait) {
+  ModelResult ask(const Wait& wait, bool may_wait) {
     const Model before = *this;
     const auto upgrades_end =
         std::find_if(waits_.begin(), waits_.end(), [](const Wait& it) { return !it.is_upgrade; });
     waits_.insert(wait.is_upgrade ? upgrades_end : waits_.end(), wait);
     serve();
     if (waits_of(wait.owner) == nullptr) {
-      return Said::kGranted;
+      return ModelResult::kGranted;
     }
     const bool is_deadlock = is_stuck(wait.owner);
     if (!may_wait || is_deadlock) {
       *this = before;
     }
-    return !may_wait ? Said::kBusy : is_deadlock ? Said::kDeadlock : Said::kQueued;
+    return !may_wait     ? ModelResult::kBusy
+           : is_deadlock ? ModelResult::kDeadlock
+                         : ModelResult::kQueued;
   }
 
   // Grants waits in queue order, restarting from the front after each grant.

@@ -21,9 +21,9 @@ TEST(lock_permissions, each_command_needs_its_right) {
     Command command;
     uint8_t needs;
   } kRows[] = {
-      {"open", Open{kIn, Duration::seconds(5)}, rights::kWrite},
+      {"open", OpenOwner{kIn, Duration::seconds(5)}, rights::kWrite},
       {"renew", Renew{kIn}, rights::kWrite},
-      {"close", Close{kIn}, rights::kWrite},
+      {"close", CloseOwner{kIn}, rights::kWrite},
       {"acquire", Acquire{.who = kIn, .items = {{.name = "a/x"}}}, rights::kWrite},
       {"upgrade", Upgrade{.who = kIn, .name = "a/x"}, rights::kWrite},
       {"downgrade", Downgrade{kIn, "a/x"}, rights::kWrite},
@@ -46,10 +46,10 @@ TEST(lock_permissions, owners_and_locks_of_other_users_are_not_accessible) {
   const OwnerRef other = {{}, "b/you"};
   const OwnerRef elsewhere = {DomainId(7), "a/me"};
   const Command kRows[] = {
-      Open{other, Duration::seconds(5)},
-      Close{other},
+      OpenOwner{other, Duration::seconds(5)},
+      CloseOwner{other},
       Cancel{.who = other},
-      Close{elsewhere},
+      CloseOwner{elsewhere},
       Acquire{.who = other, .items = {{.name = "a/x"}}},
       Acquire{.who = kIn, .items = {{.name = "a/x"}, {.name = "b/x"}}},
       Release{.who = other, .name = "a/x"},
@@ -66,8 +66,8 @@ TEST(lock_permissions, owners_and_locks_of_other_users_are_not_accessible) {
 TEST(lock_permissions, queries_need_the_right_to_read_all_that_they_may_show) {
   const Caller reader = with(rights::kRead);
   const Caller writer = with(rights::kWrite);
-  const Query kAllowed[] = {WaitOf{kIn}, Info{{}, "a/x"}, List{.prefix = "a/"},
-                            OwnerOf{.who = kIn}};
+  const Query kAllowed[] = {GetWait{kIn}, Info{{}, "a/x"}, List{.prefix = "a/"},
+                            GetOwner{.who = kIn}};
   for (const Query& query : kAllowed) {
     EXPECT_TRUE(permit(&reader, ServiceId::kLock, query).ok()) << query.index();
     EXPECT_EQ(permit(&writer, ServiceId::kLock, query).code(), Code::kPermissionDenied)

@@ -11,11 +11,11 @@
 
 namespace quorate::service::lock {
 
-struct Graph;  // answers.h
+struct WaitGraphPage;  // answers.h
 
 // Reports the state of an owner's most recent wait. Fails with lease_lost if there is no such
 // owner.
-struct WaitOf {
+struct GetWait {
   using Answer = lock::WaitStatus;
   static constexpr Verb kVerb = {
       .name = "wait",
@@ -28,7 +28,7 @@ struct WaitOf {
           "lock that the owner both held and waited for was force-released."};
   OwnerRef who = {};
   static constexpr void fields(auto& self, auto& io) { io("", self.who); }
-  bool operator==(const WaitOf&) const = default;
+  bool operator==(const GetWait&) const = default;
 };
 
 // Lists the holders of a lock and the owners that wait for it; not_found if there are none.
@@ -78,7 +78,7 @@ struct List {
 };
 
 // Lists the locks that an owner holds and waits for; not_found if there is no such owner.
-struct OwnerOf {
+struct GetOwner {
   using Answer = lock::OwnerDetails;
   static constexpr Verb kVerb = {.name = "owner",
                                  .text = "Show the locks that an owner holds and waits for.",
@@ -91,7 +91,7 @@ struct OwnerOf {
     io("", self.who);
     io("after", self.after, kAfter);
   }
-  bool operator==(const OwnerOf&) const = default;
+  bool operator==(const GetOwner&) const = default;
 };
 
 // Returns statistics for the whole group.
@@ -114,7 +114,7 @@ struct Stats {
 // Renews the leases of the listed owners. Although it is a query, the leader notes in memory that
 // these owners are alive (a heartbeat, see proposer.h). A renewal thus needs no log entry.
 struct Heartbeat {
-  using Answer = lock::Alive;
+  using Answer = lock::HeartbeatResult;
   static constexpr Rule kOwners = {.max = limits::kLockHeartbeatOwnersMax,
                                    .resource = Resource::kName};
   std::vector<OwnerRef> owners = {};
@@ -124,14 +124,14 @@ struct Heartbeat {
 
 // Returns edges of the wait-for graph, for deadlock detection: the waits of the owners with these
 // names, in all lock domains of the group.
-struct Edges {
-  using Answer = lock::Graph;
+struct GetWaitEdges {
+  using Answer = lock::WaitGraphPage;
   static constexpr Rule kOwners = {.max = limits::kLockGraphOwnersMax};
   std::vector<std::string_view> owners = {};
   static void fields(auto& self, auto& io) { io("owners", self.owners, kOwners); }
-  bool operator==(const Edges&) const = default;
+  bool operator==(const GetWaitEdges&) const = default;
 };
 
-using Query = std::variant<WaitOf, Info, List, OwnerOf, Stats, Heartbeat, Edges>;
+using Query = std::variant<GetWait, Info, List, GetOwner, Stats, Heartbeat, GetWaitEdges>;
 
 }  // namespace quorate::service::lock

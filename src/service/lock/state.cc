@@ -69,7 +69,7 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
   return answer;
 }
 
-Answer State::run(const Open& command, const ApplyContext& context) {
+Answer State::run(const OpenOwner& command, const ApplyContext& context) {
   Owner* owner = find_owner(command.who);
   const bool is_new = owner == nullptr;
   if (is_new) {
@@ -83,7 +83,7 @@ Answer State::run(const Open& command, const ApplyContext& context) {
     begin_lease(*owner, context.at);
   }
   save(*owner);
-  return Owned{owner->number, is_new, owner->lease_end, owner->broken};
+  return OwnerLease{owner->number, is_new, owner->lease_end, owner->broken};
 }
 
 Answer State::run(const Renew& command, const ApplyContext& context) {
@@ -93,17 +93,17 @@ Answer State::run(const Renew& command, const ApplyContext& context) {
   }
   renew(*owner, context.at);
   save(*owner);
-  return Owned{owner->number, false, owner->lease_end, owner->broken};
+  return OwnerLease{owner->number, false, owner->lease_end, owner->broken};
 }
 
-Answer State::run(const Close& command, const ApplyContext& context) {
+Answer State::run(const CloseOwner& command, const ApplyContext& context) {
   Owner* const owner = find_owner(command.who);
   if (owner == nullptr) {
-    return Closed{};
+    return CloseResult{};
   }
   const uint64_t released = owner->held.size();
   close_owner(*owner, context.at);
-  return Closed{released};
+  return CloseResult{released};
 }
 
 Answer State::run(const Acquire& command, const ApplyContext& context) {
@@ -113,7 +113,8 @@ Answer State::run(const Acquire& command, const ApplyContext& context) {
   if (owner != nullptr && is_granted_since(command, *owner)) {
     renew(*owner, context.at);
     save(*owner);
-    return Acquired{.granted = true, .token = owner->wait.token, .lease_end = owner->lease_end};
+    return AcquireResult{
+        .granted = true, .token = owner->wait.token, .lease_end = owner->lease_end};
   }
   if (owner != nullptr && owner->wait.is_waiting()) {
     const bool is_repeated = !owner->wait.is_upgrade && is_same(owner->wait.items, command.items);
@@ -248,7 +249,7 @@ Answer State::grant(Owner& owner, const Acquire& command, Stamp at) {
   ++numbers_.grants;
   renew(owner, at);
   save(owner);
-  return Acquired{.granted = true, .token = token, .lease_end = owner.lease_end};
+  return AcquireResult{.granted = true, .token = token, .lease_end = owner.lease_end};
 }
 
 // Makes the owner wait for locks. The wait is added to the queues before the deadlock check, and
@@ -321,10 +322,10 @@ Answer State::go_on_waiting(Owner& owner, Duration lease, Stamp at) {
 }
 
 Answer State::queued(const Owner& owner) {
-  return Acquired{.ticket = owner.wait.ticket,
-                  .ahead = ahead_of(owner),
-                  .deadline = owner.wait.deadline,
-                  .lease_end = owner.lease_end};
+  return AcquireResult{.ticket = owner.wait.ticket,
+                       .ahead = ahead_of(owner),
+                       .deadline = owner.wait.deadline,
+                       .lease_end = owner.lease_end};
 }
 
 Answer State::run(const Upgrade& command, const ApplyContext& context) {
@@ -361,7 +362,7 @@ Answer State::run(const Upgrade& command, const ApplyContext& context) {
   }
   renew(*owner, context.at);
   save(*owner);
-  return Acquired{.granted = true, .token = held->token, .lease_end = owner->lease_end};
+  return AcquireResult{.granted = true, .token = held->token, .lease_end = owner->lease_end};
 }
 
 Answer State::run(const Downgrade& command, const ApplyContext& context) {
@@ -383,7 +384,7 @@ Answer State::run(const Downgrade& command, const ApplyContext& context) {
   touch(*lock);
   renew(*owner, context.at);
   save(*owner);
-  return Acquired{.granted = true, .token = held->token, .lease_end = owner->lease_end};
+  return AcquireResult{.granted = true, .token = held->token, .lease_end = owner->lease_end};
 }
 
 Answer State::run(const Release& command, const ApplyContext& context) {
@@ -393,7 +394,7 @@ Answer State::run(const Release& command, const ApplyContext& context) {
   if (held == nullptr && lock != nullptr && !lock->holds.empty() &&
       MUTANT(lock_release_for_anybody)) {
     take_hold(*lock->holds.begin()->second.owner, *lock, context.at);
-    return Released{};
+    return ReleaseResult{};
   }
   if (held == nullptr) {
     return not_held();
@@ -425,31 +426,31 @@ Answer State::run(const Release& command, const ApplyContext& context) {
     take_hold(*owner, *lock, context.at);
     close_if_idle(*owner, context.at);
   }
-  return Released{left};
+  return ReleaseResult{left};
 }
 
 Answer State::run(const Cancel& command, const ApplyContext& context) {
   Owner* const owner = find_owner(command.who);
   if (owner == nullptr || !owner->wait.is_waiting() ||
       (!command.ticket.none() && command.ticket != owner->wait.ticket)) {
-    return Cancelled{};
+    return CancelResult{};
   }
   end_wait(*owner, WaitState::kCancelled, context.at);
   close_if_idle(*owner, context.at);
-  return Cancelled{true};
+  return CancelResult{true};
 }
 
 // Breaks a deadlock by ending the wait of one owner, the victim. The victim learns of the deadlock
 // from the state of its wait, and keeps the locks that it holds.
-Answer State::run(const Resolve& command, const ApplyContext& context) {
+Answer State::run(const ResolveDeadlock& command, const ApplyContext& context) {
   Owner* const owner = find_owner(command.who);
   if (owner == nullptr || !owner->wait.is_waiting() || command.ticket != owner->wait.ticket) {
-    return Cancelled{};
+    return CancelResult{};
   }
   owner->wait.cycle = last_deadlock_ = command.cycle;
   end_wait(*owner, WaitState::kDeadlock, context.at);
   ++numbers_.deadlocks;
-  return Cancelled{true};
+  return CancelResult{true};
 }
 
 Answer State::run(const Break& command, const ApplyContext& context) {
@@ -474,17 +475,17 @@ Answer State::run(const Break& command, const ApplyContext& context) {
     yields_.add(2 * kRecordSteps);
   }
   numbers_.broken += holders.size();
-  return Broken{holders.size()};
+  return BreakResult{holders.size()};
 }
 
 Answer State::run(const ExpireDue& command, const ApplyContext& context) {
-  HeardOwners heard;
-  for (const ExpireDue::Alive& alive : command.heard) {
+  LiveOwners heard;
+  for (const ExpireDue::LiveOwner& alive : command.heard) {
     heard.emplace(NameView(alive.who.domain, alive.who.owner), alive.silence);
   }
   const Stamp through = std::min(command.through, context.at);
   const uint64_t max = bounded(command.limit, limits::kExpireItemsMax);
-  Expired expired;
+  ExpireResult expired;
   for (uint64_t done = 0; done < max && due_.next() <= through; ++done) {
     const size_t held = holds_;
     expire_first(context.at, heard, expired);
@@ -608,7 +609,7 @@ bool State::enqueue(Owner& owner, const WaitItem& item) {
     item.lock->exclusives.insert(key);
   }
   ++queued_;
-  return item.lock->queue.emplace(key, Queued{&owner, item.mode, item.permits}).second;
+  return item.lock->queue.emplace(key, QueuedRequest{&owner, item.mode, item.permits}).second;
 }
 
 void State::dequeue(Owner& owner) {
@@ -795,7 +796,7 @@ void HoldTimes::add(DomainId domain, std::string_view name, Duration held) {
   kind.last = ++added_;
 }
 
-HoldTimes::Typical HoldTimes::typical(DomainId domain, std::string_view name) const {
+HoldTimes::Percentiles HoldTimes::typical(DomainId domain, std::string_view name) const {
   const auto found = kinds_.find(kind_of(domain, name));
   if (found == kinds_.end()) {
     return {};
@@ -879,7 +880,7 @@ void State::close_if_idle(Owner& owner, Stamp at) {
 }
 
 // Raises the lease duration of an owner that was created implicitly by Acquire. An owner that was
-// created explicitly by Open keeps its lease.
+// created explicitly by OpenOwner keeps its lease.
 void State::lengthen(Owner& owner, Duration lease) {
   if (owner.is_transient) {
     owner.lease = std::max(owner.lease, lease);
@@ -936,7 +937,7 @@ std::string State::due_command(Stamp now) const {
 // The command covers all timers up to the time `through`. If the scan of the timers stops early,
 // `through` is the time of the last timer examined. A later time would expire live owners that the
 // scan has not added to the command's list.
-DueStep State::due_step(Stamp now, const Heard& heard) const {
+ExpiryStep State::due_step(Stamp now, const HeartbeatView& heard) const {
   constexpr size_t kHeardPerStep = 64;
   ExpireDue command{.through = now, .limit = limits::kExpireItemsMax};
   Duration pause = Duration::seconds(3'600);
@@ -1001,7 +1002,7 @@ bool State::has_subject(std::string_view subject) const {
          find_owner({parts.domain, parts.owner}) != nullptr;
 }
 
-void State::expire_first(Stamp at, const HeardOwners& heard, Expired& expired) {
+void State::expire_first(Stamp at, const LiveOwners& heard, ExpireResult& expired) {
   const std::string_view item = due_.first_item();
   const Owner& due = owner_of_due(item);
   Owner& owner = *find_owner({due.domain, due.name});
@@ -1090,7 +1091,7 @@ bool State::wait_of(const OwnerRef& who, WaitStatus& status) const {
   return true;
 }
 
-Answer State::answer(const WaitOf& query) const {
+Answer State::answer(const GetWait& query) const {
   const Owner* const owner = find_owner(query.who);
   if (owner == nullptr) {
     return Status(Code::kLeaseLost, "there is no such owner, or its lease has expired");
@@ -1107,7 +1108,7 @@ Answer State::answer(const Info& query) const {
                       .used = lock->used,
                       .holder_count = lock->holds.size(),
                       .waiter_count = lock->queue.size()};
-  const HoldTimes::Typical typical = hold_times_.typical(query.domain, query.name);
+  const HoldTimes::Percentiles typical = hold_times_.typical(query.domain, query.name);
   details.held_p50 = typical.p50;
   details.held_p99 = typical.p99;
   for (const auto& [number, hold] : lock->holds) {
@@ -1148,7 +1149,7 @@ Answer State::answer(const List& query) const {
   return page;
 }
 
-Answer State::answer(const OwnerOf& query) const {
+Answer State::answer(const GetOwner& query) const {
   const Owner* const owner = find_owner(query.who);
   if (owner == nullptr) {
     return Status(Code::kNotFound, "there is no such owner");
@@ -1187,9 +1188,9 @@ Answer State::answer(const Stats&) const {
 // Responds to a client's heartbeat with the lease of each owner. The replicated state does not
 // change: the leader records heartbeats only in its own memory (see subjects()).
 Answer State::answer(const Heartbeat& query, Stamp now) const {
-  Alive alive;
+  HeartbeatResult alive;
   for (const OwnerRef& who : query.owners) {
-    Alive::Life& life = alive.lives.emplace_back();
+    HeartbeatResult::LeaseStatus& life = alive.lives.emplace_back();
     if (const Owner* const owner = find_owner(who)) {
       life.number = owner->number;
       life.lease_end = std::max(owner->lease_end, now + owner->lease);
@@ -1238,8 +1239,8 @@ bool State::edges_of(Ticket ticket, WaitEdges& edges) const {
 
 // Returns wait-for edges for the deadlock detector. The number of edges in the response is limited.
 // A wait whose edges do not fit is skipped, but later waits with fewer edges may still be included.
-Answer State::answer(const Edges& query) const {
-  Graph graph;
+Answer State::answer(const GetWaitEdges& query) const {
+  WaitGraphPage graph;
   size_t edges = 0;
   for (const std::string_view name : query.owners) {
     for (auto at = waiting_names_.lower_bound({name, DomainId()});
@@ -1261,7 +1262,8 @@ Answer State::answer(const Edges& query) const {
 
 // Snapshot, digest and invariants of the lock machine. A snapshot (image) has this format:
 //
-//   image = version u8 (1), eight numbers u64 (State::Numbers), image of the table (table.h)
+//   image = version u8 (1), eight numbers u64 (State::ReplicatedCounters), image of the table
+//   (table.h)
 namespace {
 
 constexpr uint8_t kImageVersion = 1;
@@ -1470,7 +1472,7 @@ size_t State::memory_bytes() const {
   return table_.memory_bytes() + due_.memory_bytes() +
          owners_.size() * (sizeof(Owner) + kNodeBytes) +
          locks_.size() * (sizeof(Lock) + kNodeBytes) + holds_ * (sizeof(Hold) + 2 * kNodeBytes) +
-         waiting_.size() * 3 * kNodeBytes + queued_ * (sizeof(Queued) + kNodeBytes);
+         waiting_.size() * 3 * kNodeBytes + queued_ * (sizeof(QueuedRequest) + kNodeBytes);
 }
 
 }  // namespace quorate::service::lock

@@ -40,8 +40,8 @@
 namespace quorate::service::lock {
 
 struct ItemRecord;
-class Api;       // api.h
-class Detector;  // detector.h
+class Api;               // api.h
+class DeadlockDetector;  // detector.h
 
 class State : public MachineVerbs<Command, Query, Answer>, private Table::RestoreObserver {
  public:
@@ -50,14 +50,14 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   static constexpr bool kScopesLiveTogether = true;  // all locks of a domain are in one group
   static constexpr bool kMayYield = true;            // one release can grant thousands of requests
   using Api = lock::Api;
-  using Companion = lock::Detector;
+  using Companion = lock::DeadlockDetector;
   using Stats = lock::Stats;
 
   // REQUIRES: the command passed check().
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
   // REQUIRES: the query passed check(). Views in the result are valid until the next apply().
   [[nodiscard]] Answer query(const Query& query, Stamp now) const;
-  // A faster form of the query WaitOf: reads the state of the owner's most recent wait, but does
+  // A faster form of the query GetWait: reads the state of the owner's most recent wait, but does
   // not compute its queue position (`ahead` stays 0). Returns false if there is no such owner.
   [[nodiscard]] bool wait_of(const OwnerRef& who, WaitStatus& status) const;
   // Returns a counter that increases whenever a wait ends. While the counter is unchanged, there is
@@ -87,7 +87,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
-  [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard) const;
+  [[nodiscard]] ExpiryStep due_step(Stamp now, const HeartbeatView& heard) const;
   void subjects(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(std::string_view subject) const;
 
@@ -107,7 +107,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
  private:
   // The replicated state outside the table: id counters and statistics. A snapshot stores them
   // before the table.
-  struct Numbers {
+  struct ReplicatedCounters {
     uint64_t last_number = 0;  // the last owner number or ticket issued
     Token last_token = {};
     uint64_t grants = 0;
@@ -122,9 +122,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     }
   };
 
-  Answer run(const Open& command, const ApplyContext& context);
+  Answer run(const OpenOwner& command, const ApplyContext& context);
   Answer run(const Renew& command, const ApplyContext& context);
-  Answer run(const Close& command, const ApplyContext& context);
+  Answer run(const CloseOwner& command, const ApplyContext& context);
   Answer run(const Acquire& command, const ApplyContext& context);
   Answer run(const Upgrade& command, const ApplyContext& context);
   Answer run(const Downgrade& command, const ApplyContext& context);
@@ -132,15 +132,15 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer run(const Cancel& command, const ApplyContext& context);
   Answer run(const Break& command, const ApplyContext& context);
   Answer run(const ExpireDue& command, const ApplyContext& context);
-  Answer run(const Resolve& command, const ApplyContext& context);
+  Answer run(const ResolveDeadlock& command, const ApplyContext& context);
 
-  Answer answer(const WaitOf& query) const;
+  Answer answer(const GetWait& query) const;
   Answer answer(const Info& query) const;
   Answer answer(const List& query) const;
-  Answer answer(const OwnerOf& query) const;
+  Answer answer(const GetOwner& query) const;
   Answer answer(const Stats& query) const;
   Answer answer(const Heartbeat& query, Stamp now = Stamp()) const;
-  Answer answer(const Edges& query) const;
+  Answer answer(const GetWaitEdges& query) const;
   [[nodiscard]] static WaitEdges edges_of(const Owner& owner);
 
   enum class DueKind : char { kLease = 'e', kWait = 'w' };
@@ -160,8 +160,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void save(const Owner& owner);
   void close_if_idle(Owner& owner, Stamp at);
   [[nodiscard]] const Owner& owner_of_due(std::string_view item) const;
-  using HeardOwners = std::map<NameView, Duration>;
-  void expire_first(Stamp at, const HeardOwners& heard, Expired& expired);
+  using LiveOwners = std::map<NameView, Duration>;
+  void expire_first(Stamp at, const LiveOwners& heard, ExpireResult& expired);
 
   // Locks, holds and wait queues.
   [[nodiscard]] Lock* find_lock(DomainId domain, std::string_view name);
@@ -213,9 +213,9 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void check_lock(const Lock& lock) const;
 
   Table table_;
-  Numbers numbers_;
+  ReplicatedCounters numbers_;
   // The members from here on are not in snapshots: they are rebuilt from the table, or are local.
-  Due due_;
+  DeadlineQueue due_;
   Owners owners_;
   Locks locks_;
   size_t holds_ = 0;

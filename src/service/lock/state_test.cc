@@ -39,7 +39,7 @@ class LockScript final : public MachineScript<State> {
 
   // The heartbeats that the leader has received. `due a b:3s` means that a sent one just now, and b
   // three seconds ago.
-  class Known final : public Heard {
+  class Known final : public HeartbeatView {
    public:
     explicit Known(const Line& line) {
       for (const std::string& owner : line.args) {
@@ -61,14 +61,15 @@ class LockScript final : public MachineScript<State> {
 
   // Expires everything that is due, as the leader does, except owners with recent heartbeats.
   std::string run_due(const Line& line) {
-    Expired sum;
+    ExpireResult sum;
     while (machine().next_due() <= now()) {
-      const DueStep step = machine().due_step(now(), Known(line));
+      const ExpiryStep step = machine().due_step(now(), Known(line));
       if (step.command.empty()) {
         return "ended " + text(sum.owners) + " owners, " + text(sum.waits) +
                " waits; those that are due were heard, look again in " + seconds(step.pause);
       }
-      const Expired expired = std::get<Expired>(apply(*State::decode_command(step.command)));
+      const ExpireResult expired =
+          std::get<ExpireResult>(apply(*State::decode_command(step.command)));
       sum.owners += expired.owners;
       sum.waits += expired.waits;
     }
@@ -105,13 +106,13 @@ class LockScript final : public MachineScript<State> {
     }
     const OwnerRef who = owner_of(line);
     if (line.verb == "open") {
-      return Open{who, duration_of(line, "lease")};
+      return OpenOwner{who, duration_of(line, "lease")};
     }
     if (line.verb == "renew") {
       return Renew{who};
     }
     if (line.verb == "close") {
-      return Close{who};
+      return CloseOwner{who};
     }
     if (line.verb == "acquire") {
       Acquire acquire{who, {}, duration_of(line, "wait"), duration_of(line, "lease")};
@@ -134,7 +135,7 @@ class LockScript final : public MachineScript<State> {
       return Cancel{who, Ticket(line.option_number("ticket", 0))};
     }
     if (line.verb == "resolve") {
-      return Resolve{who, Ticket(line.option_number("ticket", 0)), "a cycle"};
+      return ResolveDeadlock{who, Ticket(line.option_number("ticket", 0)), "a cycle"};
     }
     throw ScriptError("unknown verb " + line.verb);
   }
@@ -142,7 +143,7 @@ class LockScript final : public MachineScript<State> {
   static std::optional<Query> make_query(const Line& line) {
     const DomainId domain(static_cast<uint32_t>(line.option_number("domain", 0)));
     if (line.verb == "wait") {
-      return WaitOf{owner_of(line)};
+      return GetWait{owner_of(line)};
     }
     if (line.verb == "info") {
       return Info{domain, line.arg(0)};
@@ -153,7 +154,7 @@ class LockScript final : public MachineScript<State> {
                   line.option_number("limit", 0)};
     }
     if (line.verb == "owner") {
-      return OwnerOf{owner_of(line), {}};
+      return GetOwner{owner_of(line), {}};
     }
     if (line.verb == "stats") {
       return Stats{};
@@ -166,7 +167,7 @@ class LockScript final : public MachineScript<State> {
       return beat;
     }
     if (line.verb == "edges") {
-      return Edges{{line.args.begin(), line.args.end()}};
+      return GetWaitEdges{{line.args.begin(), line.args.end()}};
     }
     return std::nullopt;
   }
@@ -180,29 +181,29 @@ class LockScript final : public MachineScript<State> {
   }
 
   std::string show(const Line&, const Status& status) { return status.to_string(); }
-  std::string show(const Line& line, const Owned& owned) {
+  std::string show(const Line& line, const OwnerLease& owned) {
     return line.arg(0) + (owned.opened ? " is there until " : " lives on until ") +
            in(owned.lease_end);
   }
-  std::string show(const Line& line, const Closed& closed) {
+  std::string show(const Line& line, const CloseResult& closed) {
     return line.arg(0) + " gave back " + text(closed.released);
   }
-  std::string show(const Line& line, const Acquired& acquired) {
+  std::string show(const Line& line, const AcquireResult& acquired) {
     if (acquired.granted) {
       return line.arg(0) + " holds it, token " + text(acquired.token.value());
     }
     return line.arg(0) + " waits, " + text(acquired.ahead) + " before it, for " +
            in(acquired.deadline);
   }
-  std::string show(const Line& line, const Released& released) {
+  std::string show(const Line& line, const ReleaseResult& released) {
     return released.left == 0 ? line.arg(0) + " released it"
                               : line.arg(0) + " still holds " + text(released.left);
   }
-  std::string show(const Line& line, const Cancelled& cancelled) {
+  std::string show(const Line& line, const CancelResult& cancelled) {
     return line.arg(0) + (cancelled.cancelled ? " waits no more" : " was not waiting");
   }
-  std::string show(const Line&, const Broken& broken) { return "broke " + text(broken.count); }
-  std::string show(const Line&, const Expired&) { return ""; }
+  std::string show(const Line&, const BreakResult& broken) { return "broke " + text(broken.count); }
+  std::string show(const Line&, const ExpireResult&) { return ""; }
   std::string show(const Line& line, const WaitStatus& wait) {
     std::string said = line.arg(0) + " " + std::string(name_of(wait.state));
     if (wait.state == WaitState::kGranted) {
@@ -213,17 +214,17 @@ class LockScript final : public MachineScript<State> {
     return said + ", lease " + in(wait.lease_end) +
            (wait.cycle.empty() ? "" : ", " + std::string(wait.cycle));
   }
-  std::string show(const Line& line, const Alive& alive) {
+  std::string show(const Line& line, const HeartbeatResult& alive) {
     std::string said;
     for (size_t at = 0; at < alive.lives.size(); ++at) {
-      const Alive::Life& life = alive.lives[at];
+      const HeartbeatResult::LeaseStatus& life = alive.lives[at];
       said += line.arg(at) + " ";
       said += life.number.none() ? "is lost" : "for " + in(life.lease_end);
       said += (life.broken == 0 ? "" : ", broken " + text(life.broken)) + "\n";
     }
     return said;
   }
-  std::string show(const Line&, const Graph& graph) {
+  std::string show(const Line&, const WaitGraphPage& graph) {
     std::string said;
     for (const WaitEdges& wait : graph.waits) {
       said += std::string(wait.who.owner) + " of domain " + text(wait.who.domain.value()) + ":";
@@ -271,7 +272,7 @@ class LockScript final : public MachineScript<State> {
     std::string said = line.arg(0) + (details.is_transient ? " (transient)" : "") + " lease " +
                        seconds(details.lease) + ", ends in " + in(details.wait.lease_end) +
                        (details.broken == 0 ? "" : ", broken " + text(details.broken)) + "\n";
-    for (const Held& held : details.held) {
+    for (const HeldLock& held : details.held) {
       said += "holds " + std::string(held.name) + " " + std::string(name_of(held.mode)) + " x" +
               text(held.count) + "\n";
     }
@@ -311,7 +312,7 @@ TEST(lock_state, a_damaged_snapshot_leaves_an_empty_state_machine) {
 // All leases have expired by the clock, but the owners have sent heartbeats. Many leases expire at
 // different times, and many at the same time.
 TEST(lock_leases, none_of_many_owners_expires_while_they_send_heartbeats) {
-  class HeardNow final : public Heard {
+  class HeardNow final : public HeartbeatView {
     [[nodiscard]] Duration silence_of(ServiceId, std::string_view) const override { return {}; }
   };
   for (const Duration apart : {Duration::millis(3), Duration()}) {
@@ -321,25 +322,26 @@ TEST(lock_leases, none_of_many_owners_expires_while_they_send_heartbeats) {
     constexpr size_t kOwners = 2'500;
     for (size_t n = 0; n < kOwners; ++n) {
       const std::string name = "o" + std::to_string(n);
-      (void)state.apply(Open{{DomainId(), name}, Duration::seconds(10)}, {now, Index(++index)});
+      (void)state.apply(OpenOwner{{DomainId(), name}, Duration::seconds(10)},
+                        {now, Index(++index)});
       now = now + apart;
     }
     now = now + Duration::seconds(3'600);
     size_t steps = 0;
     for (; state.next_due() <= now; ++steps) {
-      const DueStep step = state.due_step(now, HeardNow());
+      const ExpiryStep step = state.due_step(now, HeardNow());
       if (step.command.empty()) {
         break;  // the few remaining owners have sent heartbeats too, and need no command
       }
       const Answer answer =
           state.apply(*State::decode_command(step.command), {now, Index(++index)});
-      ASSERT_EQ(std::get<Expired>(answer).owners, 0u);
+      ASSERT_EQ(std::get<ExpireResult>(answer).owners, 0u);
       ASSERT_LT(steps, kOwners);
     }
     EXPECT_GT(steps, 1u);
-    EXPECT_EQ(
-        std::get<Expired>(state.apply(ExpireDue{.through = now}, {now, Index(++index)})).owners,
-        apart == Duration() ? 0u : kOwners % 64);
+    EXPECT_EQ(std::get<ExpireResult>(state.apply(ExpireDue{.through = now}, {now, Index(++index)}))
+                  .owners,
+              apart == Duration() ? 0u : kOwners % 64);
   }
 }
 
@@ -379,7 +381,7 @@ TEST(lock_leases, owners_with_many_locks_expire_incrementally) {
   constexpr size_t kOwners = 20;
   for (size_t n = 0; n < kOwners; ++n) {
     const std::string owner = "o" + std::to_string(n);
-    (void)state.apply(Open{{DomainId(), owner}, Duration::seconds(10)}, {now, Index(++index)});
+    (void)state.apply(OpenOwner{{DomainId(), owner}, Duration::seconds(10)}, {now, Index(++index)});
     for (size_t lock = 0; lock < 400; ++lock) {
       const std::string name = owner + "/" + std::to_string(lock);
       (void)state.apply(Acquire{.who = {DomainId(), owner}, .items = {{.name = name}}},
@@ -390,8 +392,8 @@ TEST(lock_leases, owners_with_many_locks_expire_incrementally) {
   uint64_t ended = 0;
   for (int steps = 1; ended < kOwners; ++steps) {
     const Answer answer = state.apply(ExpireDue{.through = later}, {later, Index(++index)});
-    EXPECT_LE(std::get<Expired>(answer).owners, 3u) << "a thousand locks are enough";
-    ended += std::get<Expired>(answer).owners;
+    EXPECT_LE(std::get<ExpireResult>(answer).owners, 3u) << "a thousand locks are enough";
+    ended += std::get<ExpireResult>(answer).owners;
     ASSERT_LE(steps, 10);
   }
 }

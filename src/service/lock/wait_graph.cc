@@ -27,7 +27,8 @@ void append_name(std::string_view name, std::string& text) {
 using Blockers = std::vector<const Owner*>;
 
 // Returns the nearest exclusive waiter ahead of `key`, or end() if there is none.
-std::map<QueueKey, Queued>::const_iterator exclusive_before(const Lock& lock, const QueueKey& key) {
+std::map<QueueKey, QueuedRequest>::const_iterator exclusive_before(const Lock& lock,
+                                                                   const QueueKey& key) {
   const auto at = lock.exclusives.lower_bound(key);
   if (at == lock.exclusives.begin()) {
     return lock.queue.end();
@@ -175,9 +176,9 @@ const Lock& WaitGraph::lock_between(const Owner& owner, const Owner& blocker) {
 // Marks every owner that is not deadlocked, that is, whose wait can eventually be granted. It
 // counts the obstacles of each owner, and removes one whenever an owner finishes. Unlike repeated
 // passes over all owners, that takes linear time.
-class WaitGraph::Elimination {
+class WaitGraph::GraphReduction {
  public:
-  explicit Elimination(WaitGraph& graph) : graph_(graph) {}
+  explicit GraphReduction(WaitGraph& graph) : graph_(graph) {}
 
   void run() {
     for (const Owner* const owner : graph_.seen_) {
@@ -264,7 +265,7 @@ std::vector<const Owner*> WaitGraph::find_deadlock(const Owner& owner) {
   if (!reaches_itself(owner)) {
     return {};
   }
-  Elimination(*this).run();
+  GraphReduction(*this).run();
   if (is_finished(owner)) {
     return Blockers();
   }

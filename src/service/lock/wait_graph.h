@@ -62,7 +62,7 @@ class WaitGraph {
   [[nodiscard]] static const Lock& lock_between(const Owner& owner, const Owner& blocker);
 
  private:
-  class Elimination;
+  class GraphReduction;
 
   // Returns the owners that `owner` waits for directly, possibly with duplicates. They include
   // `owner` itself if it waits for semaphore permits that it holds itself. All waiters of a

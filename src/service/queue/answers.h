@@ -104,23 +104,23 @@ struct Counts {
   bool operator==(const Counts&) const = default;
 };
 
-struct Configured {
+struct ConfigureResult {
   bool created = false;
   static void fields(auto& self, auto& io) { io("created", self.created); }
-  bool operator==(const Configured&) const = default;
+  bool operator==(const ConfigureResult&) const = default;
 };
 
-struct Produced {
-  struct Place {
+struct ProduceResult {
+  struct ProducedId {
     MessageId id = {};
     bool is_new = false;  // false if deduplicated; `id` is then that of the original message
     static void fields(auto& self, auto& io) {
       io("id", self.id);
       io("is_new", self.is_new);
     }
-    bool operator==(const Place&) const = default;
+    bool operator==(const ProducedId&) const = default;
   };
-  std::vector<Place> messages = {};
+  std::vector<ProducedId> messages = {};
   static void fields(auto& self, auto& io) { io("messages", self.messages); }
 
   struct Shown {
@@ -133,7 +133,7 @@ struct Produced {
   };
   [[nodiscard]] Shown shown() const {
     Shown shown;
-    for (const Place& place : messages) {
+    for (const ProducedId& place : messages) {
       shown.ids.push_back(place.id);
       if (!place.is_new) {
         ++shown.known;
@@ -141,11 +141,11 @@ struct Produced {
     }
     return shown;
   }
-  bool operator==(const Produced&) const = default;
+  bool operator==(const ProduceResult&) const = default;
 };
 
 inline constexpr Rule kLeaseEnd = {.left = "lease_left", .omit_default = true};
-struct Delivered {
+struct ConsumeResult {
   QueueNumber queue = {};
   Stamp lease_end = {};
   std::vector<MessageView> messages = {};
@@ -199,10 +199,10 @@ struct Delivered {
     }
     return shown;
   }
-  bool operator==(const Delivered&) const = default;
+  bool operator==(const ConsumeResult&) const = default;
 };
 
-struct Settled {
+struct SettleResult {
   uint64_t done = 0;
   Stamp lease_end = {};  // the new end of the lease; set only by Extend
   std::vector<Receipt> stale = {};
@@ -211,10 +211,10 @@ struct Settled {
     io("lease_end", self.lease_end, kLeaseEnd);
     io("stale", self.stale);
   }
-  bool operator==(const Settled&) const = default;
+  bool operator==(const SettleResult&) const = default;
 };
 
-struct Moved {
+struct MoveResult {
   uint64_t count = 0;
   bool more = false;
   // A Purge or Redrive runs in several batches, and must not affect messages that arrive meanwhile.
@@ -225,23 +225,23 @@ struct Moved {
     io("more", self.more, kInternal);
     io("through", self.through, kInternal);
   }
-  bool operator==(const Moved&) const = default;
+  bool operator==(const MoveResult&) const = default;
 };
 
-struct Dropped {
+struct DropResult {
   static void fields(auto&, auto&) {}
   struct Shown {
     bool removed = true;
     static void fields(auto& self, auto& io) { io("removed", self.removed); }
   };
   [[nodiscard]] Shown shown() const { return {}; }
-  bool operator==(const Dropped&) const = default;
+  bool operator==(const DropResult&) const = default;
 };
 
-struct Ran {
+struct RunDueResult {
   uint64_t count = 0;
   static void fields(auto& self, auto& io) { io("count", self.count); }
-  bool operator==(const Ran&) const = default;
+  bool operator==(const RunDueResult&) const = default;
 };
 
 inline constexpr Rule kOldest = {.age = "oldest_age", .omit_default = true};
@@ -302,7 +302,7 @@ struct Usage {
 };
 
 // One page of a queue's contents, for a backup.
-struct Copied {
+struct ExportPage {
   struct Message {
     MessageView message = {};
     Stamp expires_at = Stamp::never();
@@ -336,13 +336,13 @@ struct Copied {
     io("through", self.through);
     io("more", self.more);
   }
-  bool operator==(const Copied&) const = default;
+  bool operator==(const ExportPage&) const = default;
 };
 
 // The result of a command whose sender assumed the wrong number of partitions. The command had no
 // effect. The result carries the actual number, so that the sender can retry with the right
 // partition.
-struct Repartitioned {
+struct PartitionMismatch {
   std::string_view queue = {};
   uint64_t partitions = 0;  // 0 if the queue does not exist in this group
   static void fields(auto& self, auto& io) {
@@ -355,11 +355,11 @@ struct Repartitioned {
     return Status(Code::kUnavailable,
                   "the partitions of the queue have just changed: repeat the request");
   }
-  bool operator==(const Repartitioned&) const = default;
+  bool operator==(const PartitionMismatch&) const = default;
 };
 
-struct Places {
-  struct Place {
+struct PartitionList {
+  struct PartitionInfo {
     uint64_t partition = 0;
     GroupId group = {};
     NodeId node = {};  // the leader of the group
@@ -370,17 +370,17 @@ struct Places {
       io("node", self.node);
       Counts::fields(self.counts, io);
     }
-    bool operator==(const Place&) const = default;
+    bool operator==(const PartitionInfo&) const = default;
   };
-  std::vector<Place> partitions = {};
+  std::vector<PartitionInfo> partitions = {};
   static void fields(auto& self, auto& io) { io("partitions", self.partitions); }
-  bool operator==(const Places&) const = default;
+  bool operator==(const PartitionList&) const = default;
 };
 
 // The encoding of a result contains its index in this variant, so new alternatives must be
 // appended.
-using Answer =
-    std::variant<Status, Configured, Produced, Delivered, Settled, Moved, Dropped, Ran,
-                 QueueDetails, QueuePage, MessagePage, Usage, Copied, Repartitioned, Places>;
+using Answer = std::variant<Status, ConfigureResult, ProduceResult, ConsumeResult, SettleResult,
+                            MoveResult, DropResult, RunDueResult, QueueDetails, QueuePage,
+                            MessagePage, Usage, ExportPage, PartitionMismatch, PartitionList>;
 
 }  // namespace quorate::service::queue

@@ -16,9 +16,9 @@
 namespace quorate::service::queue {
 namespace {
 
-std::unique_ptr<Hosted> make() { return host<State>(); }
+std::unique_ptr<AnyMachine> make() { return host<State>(); }
 
-std::string shown(const Result<Delivered>& answer) {
+std::string shown(const Result<ConsumeResult>& answer) {
   if (!answer.ok()) {
     return answer.status().to_string();
   }
@@ -35,17 +35,19 @@ class QueueApiTest : public ::testing::Test {
   template <class V>
   Result<typename V::Answer> call(const V& verb, const CallOptions& options = {}) {
     Result<typename V::Answer> said = Status(Code::kTimeout, "no answer");
-    api.call(verb, options,
-             [&said](const Result<typename V::Answer>& answer, const Origin&) { said = answer; });
+    api.call(verb, options, [&said](const Result<typename V::Answer>& answer, const AnswerOrigin&) {
+      said = answer;
+    });
     return said;
   }
   void send(std::string_view body) { (void)call(Produce{"q", {{.body = body}}}); }
   uint64_t consume(std::string& said, uint64_t limit = 1, Instant until = kSoon,
                    CallOptions options = {}) {
     options.until = until;
-    return api.call(
-        Consume{.queue = "q", .limit = limit}, options,
-        [&said](const Result<Delivered>& answer, const Origin&) { said = shown(answer); });
+    return api.call(Consume{.queue = "q", .limit = limit}, options,
+                    [&said](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
+                      said = shown(answer);
+                    });
   }
   Counts counts() { return call(Info{"q"})->counts; }
   void poll(Instant now) { api.waiters().poll(now); }
@@ -178,9 +180,9 @@ TEST_F(QueueApiTest, a_response_after_the_api_is_destroyed_is_harmless) {
   {
     Api<State> other(group);
     (void)other.call(Consume{.queue = "q"}, {.until = kSoon},
-                     [this](const Result<Delivered>&, const Origin&) { a = "answered"; });
+                     [this](const Result<ConsumeResult>&, const AnswerOrigin&) { a = "answered"; });
     other.call(Purge{.queue = "q"}, {},
-               [this](const Result<Moved>&, const Origin&) { a = "answered"; });
+               [this](const Result<MoveResult>&, const AnswerOrigin&) { a = "answered"; });
   }
   ASSERT_EQ(group.held.size(), 2u);
   group.held[0]();
@@ -301,7 +303,7 @@ TEST_F(QueueApiTest, queues_are_listed_by_name) {
     (void)call(Configure{.queue = name});
   }
   std::string names;
-  api.call(List{.limit = 2}, {}, [&](const Result<QueuePage>& page, const Origin&) {
+  api.call(List{.limit = 2}, {}, [&](const Result<QueuePage>& page, const AnswerOrigin&) {
     for (const QueuePage::Summary& queue : page->queues) {
       names += queue.name;
     }
@@ -341,7 +343,7 @@ TEST(queue_api, memory_for_pages_does_not_grow_with_the_number_of_groups) {
   Api<State> api(groups);
   const size_t before = mallinfo2().uordblks;
   size_t count = 0;
-  api.call(List{}, {}, [&](const Result<QueuePage>& page, const Origin&) {
+  api.call(List{}, {}, [&](const Result<QueuePage>& page, const AnswerOrigin&) {
     ASSERT_TRUE(page.ok()) << page.status().to_string();
     count = page->queues.size();
     EXPECT_TRUE(page->more);

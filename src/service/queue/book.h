@@ -24,29 +24,29 @@
 
 namespace quorate::service::queue {
 
-// Turn: a position in the delivery order. Higher priorities come first, then older messages.
-struct Turn {
+// A position in the delivery order. Higher priorities come first, then older messages.
+struct DeliveryOrder {
   uint64_t rank = 0;
   MessageId id = {};
-  auto operator<=>(const Turn&) const = default;
+  auto operator<=>(const DeliveryOrder&) const = default;
 };
 
-// TurnSet: the messages that can be delivered now, in delivery order.
+// The messages that can be delivered now, in delivery order.
 //
 // A queue may hold ten million waiting messages, so this is a sparse bitmap: each map node covers
 // 64 consecutive message ids.
-class TurnSet {
+class ReadySet {
  public:
   [[nodiscard]] bool empty() const { return size_ == 0; }
   [[nodiscard]] size_t size() const { return size_; }
   // REQUIRES: !empty().
-  [[nodiscard]] Turn first() const {
+  [[nodiscard]] DeliveryOrder first() const {
     const auto& [place, bits] = *runs_.begin();
     const auto bit = static_cast<uint64_t>(std::countr_zero(bits));
     return {place.rank, MessageId(place.run * kRun + bit)};
   }
   // Adds a message to the set; does nothing if it is there already.
-  void insert(const Turn& turn) {
+  void insert(const DeliveryOrder& turn) {
     uint64_t& bits = runs_[place_of(turn)];
     if ((bits & bit_of(turn)) == 0) {
       ++size_;
@@ -54,7 +54,7 @@ class TurnSet {
     bits |= bit_of(turn);
   }
   // Removes a message from the set; does nothing if it is not there.
-  void erase(const Turn& turn) {
+  void erase(const DeliveryOrder& turn) {
     const auto found = runs_.find(place_of(turn));
     if (found == runs_.end() || (found->second & bit_of(turn)) == 0) {
       return;
@@ -66,35 +66,35 @@ class TurnSet {
     }
   }
   // Returns an estimate, which assumes 48 bytes of overhead per std::map node.
-  [[nodiscard]] size_t memory_bytes() const { return runs_.size() * (sizeof(Place) + 48); }
-  bool operator==(const TurnSet&) const = default;
+  [[nodiscard]] size_t memory_bytes() const { return runs_.size() * (sizeof(RunPosition) + 48); }
+  bool operator==(const ReadySet&) const = default;
 
  private:
   static constexpr uint64_t kRun = 64;
-  struct Place {
+  struct RunPosition {
     uint64_t rank = 0;
     uint64_t run = 0;
-    auto operator<=>(const Place&) const = default;
+    auto operator<=>(const RunPosition&) const = default;
   };
-  [[nodiscard]] static Place place_of(const Turn& turn) {
+  [[nodiscard]] static RunPosition place_of(const DeliveryOrder& turn) {
     return {turn.rank, turn.id.value() / kRun};
   }
-  [[nodiscard]] static uint64_t bit_of(const Turn& turn) {
+  [[nodiscard]] static uint64_t bit_of(const DeliveryOrder& turn) {
     return uint64_t{1} << (turn.id.value() % kRun);
   }
 
-  std::map<Place, uint64_t> runs_;
+  std::map<RunPosition, uint64_t> runs_;
   size_t size_ = 0;
 };
 
-[[nodiscard]] inline Turn turn_of(const Stored& message, MessageId id) {
+[[nodiscard]] inline DeliveryOrder turn_of(const MessageRecord& message, MessageId id) {
   return {limits::kQueuePriorityMax - message.priority, id};
 }
 
 struct Queue {
   std::string_view name = {};  // points into the key of the map
   QueueRecord record = {};
-  TurnSet turns = {};
+  ReadySet turns = {};
   // For each ordering key, the ids of its live messages. Only the first one may be delivered.
   std::map<std::string, std::set<MessageId>, std::less<>> lines = {};
   uint64_t living_bytes = 0;  // size of the records and bodies of live messages

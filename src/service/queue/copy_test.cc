@@ -37,19 +37,19 @@ struct Pages {
 template <class Between>
 Pages copy_all(State& state, Between between) {
   Pages pages;
-  Copy copy{.queue = "q"};
+  Export copy{.queue = "q"};
   std::string after_id;
   for (bool more = true; more; ++pages.count) {
     const Answer answer = state.query(copy, kContext.at);
-    const Copied& page = std::get<Copied>(answer);
-    for (const Copied::Message& message : page.messages) {
+    const ExportPage& page = std::get<ExportPage>(answer);
+    for (const ExportPage::Message& message : page.messages) {
       const uint64_t number = message.message.id.value();
       EXPECT_FALSE(pages.messages.contains(number)) << number;
       pages.messages[number] = {std::string(message.message.body.substr(0, 1)),
                                 message.message.state};
       copy.after = message.message.id;
     }
-    for (const Copied::Id& id : page.ids) {
+    for (const ExportPage::Id& id : page.ids) {
       pages.ids.emplace(id.id, id.number.value());
       after_id = id.id;
     }
@@ -64,19 +64,19 @@ Pages copy_all(State& state, Between between) {
 TEST(queue_copy, a_paged_export_has_each_message_once_despite_concurrent_changes) {
   State state;
   const std::string large(3'000'000, 'x');  // two of them fill a page
-  done<Configured>(state, Configure{.queue = "q", .deliveries_max = 1});
+  done<ConfigureResult>(state, Configure{.queue = "q", .deliveries_max = 1});
   for (const char first : {'a', 'b', 'c', 'd', 'e'}) {
     const std::string body = first + large;
-    done<Produced>(state,
-                   Produce{"q", {{.body = body, .dedup = std::string_view(body).substr(0, 1)}}});
+    done<ProduceResult>(
+        state, Produce{"q", {{.body = body, .dedup = std::string_view(body).substr(0, 1)}}});
   }
   // The messages become dead letters one after another, in order.
   const Pages pages = copy_all(state, [&state] {
     for (int two = 0; two < 2; ++two) {
       const Answer answer = state.apply(Consume{.queue = "q"}, kContext);
-      const auto& taken = std::get<Delivered>(answer);
+      const auto& taken = std::get<ConsumeResult>(answer);
       if (!taken.messages.empty()) {
-        done<Settled>(state, Nack{"q", {taken.receipt_of(taken.messages.front())}});
+        done<SettleResult>(state, Nack{"q", {taken.receipt_of(taken.messages.front())}});
       }
     }
   });
@@ -106,7 +106,7 @@ TEST(queue_copy, restored_messages_keep_their_contents_and_ids) {
                                .ttl = Duration::seconds(50)};
   const Restore restore{
       "q", {dead, next, later}, {{"id", MessageId(7), Duration::seconds(60)}}, MessageId(12)};
-  EXPECT_EQ(done<Moved>(state, restore).count, 3u);
+  EXPECT_EQ(done<MoveResult>(state, restore).count, 3u);
 
   const Answer living = state.query(Peek{.queue = "q"}, kContext.at);
   const std::vector<MessageView>& messages = std::get<MessagePage>(living).messages;
@@ -120,16 +120,17 @@ TEST(queue_copy, restored_messages_keep_their_contents_and_ids) {
   EXPECT_EQ(buried.id, MessageId(3));
   EXPECT_EQ(buried.until, kContext.at - Duration::seconds(2));
 
-  const Produced known = done<Produced>(state, Produce{"q", {{.body = "again", .dedup = "id"}}});
-  EXPECT_EQ(known, (Produced{{{MessageId(7), false}}}));
-  const Produced fresh = done<Produced>(state, Produce{"q", {{.body = "new"}}});
-  EXPECT_EQ(fresh, (Produced{{{MessageId(13), true}}}));
+  const ProduceResult known =
+      done<ProduceResult>(state, Produce{"q", {{.body = "again", .dedup = "id"}}});
+  EXPECT_EQ(known, (ProduceResult{{{MessageId(7), false}}}));
+  const ProduceResult fresh = done<ProduceResult>(state, Produce{"q", {{.body = "new"}}});
+  EXPECT_EQ(fresh, (ProduceResult{{{MessageId(13), true}}}));
 }
 
 TEST(queue_copy, restored_messages_are_appended_after_existing_messages) {
   State state;
-  done<Produced>(state, Produce{"q", {{.body = "a"}, {.body = "b"}}});
-  done<Moved>(state, Restore{"q", {{.number = MessageId(1), .body = "c"}}, {}, MessageId(1)});
+  done<ProduceResult>(state, Produce{"q", {{.body = "a"}, {.body = "b"}}});
+  done<MoveResult>(state, Restore{"q", {{.number = MessageId(1), .body = "c"}}, {}, MessageId(1)});
   const Answer answer = state.query(Peek{.queue = "q"}, kContext.at);
   const std::vector<MessageView>& messages = std::get<MessagePage>(answer).messages;
   ASSERT_EQ(messages.size(), 3u);

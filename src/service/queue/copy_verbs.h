@@ -1,10 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// The verbs for backups. Copy reads a queue page by page while it is in use, and Restore writes the
-// pages back.
+// The verbs for backups. Export reads a queue page by page while it is in use, and Restore writes
+// the pages back.
 //
-// When Copy reads the last page of messages, it returns the queue's newest message id as `through`.
-// The backup covers the messages up to that id. Messages that were acknowledged before their page
-// was read are left out.
+// When Export reads the last page of messages, it returns the queue's newest message id as
+// `through`. The backup covers the messages up to that id. Messages that were acknowledged before
+// their page was read are left out.
 //
 // The backup must not contain the deduplication ids of messages after `through`. Those messages are
 // missing after a restore, and would be dropped as duplicates if their producer sent them again.
@@ -23,8 +23,8 @@
 
 namespace quorate::service::queue {
 
-struct Copy {
-  using Answer = Copied;
+struct Export {
+  using Answer = ExportPage;
   static constexpr Verb kVerb = {
       .name = "copy",
       .text =
@@ -55,11 +55,11 @@ struct Copy {
     io("through", self.through, kThrough);
     io("partition", self.partition, kPartition);
   }
-  bool operator==(const Copy&) const = default;
+  bool operator==(const Export&) const = default;
 };
 
 struct Restore {
-  using Answer = Moved;
+  using Answer = MoveResult;
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {.name = "restore",
                                  .text =

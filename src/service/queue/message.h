@@ -16,11 +16,11 @@
 namespace quorate::service::queue {
 
 // Identifies one incarnation of a queue. A later queue with the same name gets a new number.
-using QueueNumber = Strong<struct QueueNumberTag>;
+using QueueNumber = StrongInteger<struct QueueNumberTag>;
 // Identifies a message. Ids increase within a queue, in order of arrival.
-using MessageId = Strong<struct MessageIdTag>;
+using MessageId = StrongInteger<struct MessageIdTag>;
 // Identifies one delivery of a message to a consumer. The numbers increase within a queue.
-using DeliveryNumber = Strong<struct DeliveryNumberTag>;
+using DeliveryNumber = StrongInteger<struct DeliveryNumberTag>;
 
 // Receipt: the handle with which a consumer acks, nacks or extends a delivery. It becomes stale
 // when the message is delivered again or nacked. Users see it as a string such as "3-17-42".

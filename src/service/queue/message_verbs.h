@@ -67,7 +67,7 @@ template <class Message>
 }
 
 struct Produce {
-  using Answer = Produced;
+  using Answer = ProduceResult;
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "produce",
@@ -140,7 +140,7 @@ struct Produce {
 // can safely resend its last batch even after a long outage. The writer must send in order: any
 // number up to the last one counts as a duplicate.
 struct Append {
-  using Answer = Produced;
+  using Answer = ProduceResult;
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "append",
@@ -205,7 +205,7 @@ struct Nack;
 // Delivers at most `limit` of the messages that are available now. The state machine never blocks.
 // If a client wants to wait, the Api proposes the command again when messages have arrived.
 struct Consume {
-  using Answer = Delivered;
+  using Answer = ConsumeResult;
   static constexpr Verb kVerb = {
       .name = "consume",
       .text =
@@ -230,13 +230,15 @@ struct Consume {
   }
   [[nodiscard]] uint64_t demand() const { return limit; }
   [[nodiscard]] std::string subject() const { return awaited(queue, 1); }
-  [[nodiscard]] static bool is_empty(const Delivered& answer) { return answer.messages.empty(); }
-  [[nodiscard]] inline Nack undo(const Delivered& answer) const;
+  [[nodiscard]] static bool is_empty(const ConsumeResult& answer) {
+    return answer.messages.empty();
+  }
+  [[nodiscard]] inline Nack undo(const ConsumeResult& answer) const;
   bool operator==(const Consume&) const = default;
 };
 
 struct Ack {
-  using Answer = Settled;
+  using Answer = SettleResult;
   static constexpr Verb kVerb = {
       .name = "ack",
       .text =
@@ -258,7 +260,7 @@ struct Ack {
 };
 
 struct Nack {
-  using Answer = Settled;
+  using Answer = SettleResult;
   static constexpr Verb kVerb = {
       .name = "nack",
       .text = "Return messages to the queue, to be redelivered now or after a delay.",
@@ -286,7 +288,7 @@ struct Nack {
   bool operator==(const Nack&) const = default;
 };
 
-inline Nack Consume::undo(const Delivered& answer) const {
+inline Nack Consume::undo(const ConsumeResult& answer) const {
   Nack nack{.queue = queue, .unheard = true};
   for (const MessageView& message : answer.messages) {
     nack.receipts.push_back(answer.receipt_of(message));
@@ -295,7 +297,7 @@ inline Nack Consume::undo(const Delivered& answer) const {
 }
 
 struct Extend {
-  using Answer = Settled;
+  using Answer = SettleResult;
   static constexpr Verb kVerb = {
       .name = "extend",
       .text = "Extend the lease of delivered messages. The new lease starts now.",

@@ -155,13 +155,13 @@ class Walk {
     Produce::Message message{.body = body, .key = key, .priority = prng_.below(3)};
     message.delay = prng_.bernoulli(1, 4) ? Duration::millis(prng_.between(1, 4'000)) : Duration();
     message.ttl = prng_.bernoulli(1, 4) ? Duration::millis(prng_.between(1, 9'000)) : Duration();
-    const Produced produced = std::get<Produced>(apply(Produce{"q", {message}}));
+    const ProduceResult produced = std::get<ProduceResult>(apply(Produce{"q", {message}}));
     model_.send(produced.messages.front().id, message, now_);
   }
 
   void consume() {
     const Duration lease = Duration::millis(prng_.between(1, 5'000));
-    const Delivered delivered = std::get<Delivered>(apply(Consume{"q", 1, lease}));
+    const ConsumeResult delivered = std::get<ConsumeResult>(apply(Consume{"q", 1, lease}));
     Entry* const expected = model_.next(now_);
     ASSERT_EQ(delivered.messages.empty(), expected == nullptr);
     if (expected != nullptr) {
@@ -191,7 +191,7 @@ class Walk {
     const Answer answer = verb == 0   ? apply(Extend{"q", {receipt}, Duration::seconds(2)})
                           : verb == 1 ? apply(Nack{"q", {receipt}, delay, false})
                                       : apply(Ack{"q", {receipt}});
-    ASSERT_EQ(std::holds_alternative<Settled>(answer), is_good);
+    ASSERT_EQ(std::holds_alternative<SettleResult>(answer), is_good);
     if (!is_good) {
       return;
     }
@@ -242,12 +242,12 @@ TEST(queue_model, a_long_dead_letter_is_redriven_as_a_new_message) {
   const std::string body(1'000, 'x');
   (void)apply(Configure{.queue = "q", .deliveries_max = 1});
   (void)apply(Produce{"q", {{.body = body}}});
-  const Delivered first = std::get<Delivered>(apply(Consume{"q", 1}));
+  const ConsumeResult first = std::get<ConsumeResult>(apply(Consume{"q", 1}));
   (void)apply(Nack{"q", {first.receipt_of(first.messages.front())}});
   now = now + Duration::seconds(5);
   (void)apply(Redrive{"q"});
   state.check_invariants();
-  const Delivered second = std::get<Delivered>(apply(Consume{"q", 1}));
+  const ConsumeResult second = std::get<ConsumeResult>(apply(Consume{"q", 1}));
   ASSERT_EQ(second.messages.size(), 1u);
   EXPECT_EQ(second.messages.front().body, body);
   EXPECT_EQ(second.messages.front().produced_at, now);

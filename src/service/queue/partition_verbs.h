@@ -23,8 +23,8 @@
 
 namespace quorate::service::queue {
 
-// A command for one partition of a partitioned queue. The result is Repartitioned if the queue does
-// not have the number of partitions that the command expects.
+// A command for one partition of a partitioned queue. The result is PartitionMismatch if the queue
+// does not have the number of partitions that the command expects.
 struct Partitioned {
   using Op = std::variant<Configure, Produce, Consume, Ack, Nack, Extend, Purge, Redrive, Drop,
                           Restore, Append>;
@@ -49,7 +49,7 @@ struct Partitioned {
 };
 
 struct Partitions {
-  using Answer = Places;
+  using Answer = PartitionList;
   static constexpr Verb kVerb = {
       .name = "partitions",
       .text = "Show the group, leader and message counts of each partition.",
@@ -84,19 +84,19 @@ struct Partitions {
 // The part of a batch command that goes to one partition. `places` holds the index that each item
 // had in the original command, so that the results can be put back in order.
 template <class V>
-struct Share {
+struct PartitionBatch {
   uint64_t partition = 0;
   V verb = {};
   std::vector<size_t> places = {};
 };
 
-// Splits a batch command into one smaller command (Share) per partition. `choose(item)` returns an
-// item's partition. Each new command starts as a copy of `rest`, the original command without its
-// items. The partition's items are then added to the member that `list` points to.
+// Splits a batch command into one smaller command (PartitionBatch) per partition. `choose(item)`
+// returns an item's partition. Each new command starts as a copy of `rest`, the original command
+// without its items. The partition's items are then added to the member that `list` points to.
 template <class V, class Item, class Choose>
-[[nodiscard]] std::vector<Share<V>> split(const V& rest, std::vector<Item> V::*list,
-                                          const std::vector<Item>& items, Choose choose) {
-  std::vector<Share<V>> shares;
+[[nodiscard]] std::vector<PartitionBatch<V>> split(const V& rest, std::vector<Item> V::*list,
+                                                   const std::vector<Item>& items, Choose choose) {
+  std::vector<PartitionBatch<V>> shares;
   for (size_t at = 0; at < items.size(); ++at) {
     const uint64_t partition = choose(items[at]);
     auto share = shares.begin();

@@ -41,24 +41,25 @@ class MessageCursor {
 
 }  // namespace
 
-Stored QueueReader::message_of(MessageId id) const {
+MessageRecord QueueReader::message_of(MessageId id) const {
   const auto record = table_.find(key_of(Kind::kMessage, queue_.record.number, id));
   ASSERT(record.has_value());
-  return parsed<Stored>(*record);
+  return parsed<MessageRecord>(*record);
 }
 
-Course QueueReader::course_of(MessageId id) const {
+DeliveryState QueueReader::course_of(MessageId id) const {
   const auto record = table_.find(key_of(Kind::kCourse, queue_.record.number, id));
-  return record.has_value() ? parsed<Course>(*record) : Course();
+  return record.has_value() ? parsed<DeliveryState>(*record) : DeliveryState();
 }
 
-void QueueReader::fetch(Stored& message) const {
+void QueueReader::fetch(MessageRecord& message) const {
   if (!message.spilled.none()) {
     decode_spilled(spill_.read(message.spilled), message);
   }
 }
 
-MessageView QueueReader::view(MessageId id, Stored message, const Course& course) const {
+MessageView QueueReader::view(MessageId id, MessageRecord message,
+                              const DeliveryState& course) const {
   fetch(message);
   return view_of(id, message, course);
 }
@@ -70,7 +71,7 @@ QueueDetails QueueReader::details() const {
   const std::string prefix = prefix_of(Kind::kMessage, queue_.record.number);
   const Table::Cursor first = table_.at_or_after(prefix);
   if (first.valid() && first.key().starts_with(prefix)) {
-    Stored oldest = parsed<Stored>(first.record());
+    MessageRecord oldest = parsed<MessageRecord>(first.record());
     fetch(oldest);
     details.oldest = oldest.produced_at;
   }
@@ -87,8 +88,8 @@ MessagePage QueueReader::peek(const Peek& query) const {
            table_.at_or_after(key_of(kind, queue_.record.number, query.after.next()));
        at.valid() && at.key().starts_with(prefix); at.next()) {
     KeyParts parts;
-    Stored message;
-    Course course;
+    MessageRecord message;
+    DeliveryState course;
     const bool is_whole = parse_key(at.key(), parts) &&
                           (kind == Kind::kDead ? parse_dead(at.record(), course, message)
                                                : parse(at.record(), message));
@@ -106,8 +107,8 @@ MessagePage QueueReader::peek(const Peek& query) const {
   return page;
 }
 
-Copied QueueReader::copy(const Copy& query) const {
-  Copied page{.through = query.through};
+ExportPage QueueReader::copy(const Export& query) const {
+  ExportPage page{.through = query.through};
   if (page.through.none()) {
     if (!copy_messages(query.after, page)) {
       page.more = true;
@@ -122,15 +123,15 @@ Copied QueueReader::copy(const Copy& query) const {
 // Fills one page of a queue's backup with live and dead messages together, in the order of their
 // ids. A message keeps its id when it becomes a dead letter, so it is copied exactly once even if
 // that happens between two pages.
-bool QueueReader::copy_messages(MessageId after, Copied& page) const {
+bool QueueReader::copy_messages(MessageId after, ExportPage& page) const {
   MessageCursor living(table_, Kind::kMessage, queue_.record.number, after);
   MessageCursor dead(table_, Kind::kDead, queue_.record.number, after);
   size_t bytes = 0;
   while (!living.id().none() || !dead.id().none()) {
     const bool is_dead = living.id().none() || (!dead.id().none() && dead.id() < living.id());
     MessageCursor& next = is_dead ? dead : living;
-    Stored message;
-    Course course;
+    MessageRecord message;
+    DeliveryState course;
     const bool is_whole =
         is_dead ? parse_dead(next.record(), course, message) : parse(next.record(), message);
     ASSERT(is_whole);
@@ -148,7 +149,7 @@ bool QueueReader::copy_messages(MessageId after, Copied& page) const {
   return true;
 }
 
-bool QueueReader::copy_ids(std::string_view after, Copied& page) const {
+bool QueueReader::copy_ids(std::string_view after, ExportPage& page) const {
   const std::string prefix = prefix_of(Kind::kDedup, queue_.record.number);
   const std::string begin = key_of(Kind::kDedup, queue_.record.number, after);
   // The number of deduplication ids that still fit into this page of the backup.

@@ -22,21 +22,22 @@ class QueueReader {
       : table_(table), spill_(spill), queue_(queue) {}
 
   // REQUIRES: `id` is a live message.
-  [[nodiscard]] Stored message_of(MessageId id) const;
-  [[nodiscard]] Course course_of(MessageId id) const;
+  [[nodiscard]] MessageRecord message_of(MessageId id) const;
+  [[nodiscard]] DeliveryState course_of(MessageId id) const;
   // Loads the body of the message if it is stored in the spill, which may read from disk.
-  void fetch(Stored& message) const;
+  void fetch(MessageRecord& message) const;
   // Returns the message as clients see it, including its body.
-  [[nodiscard]] MessageView view(MessageId id, Stored message, const Course& course) const;
+  [[nodiscard]] MessageView view(MessageId id, MessageRecord message,
+                                 const DeliveryState& course) const;
 
   [[nodiscard]] QueueDetails details() const;
   [[nodiscard]] MessagePage peek(const Peek& query) const;
-  [[nodiscard]] Copied copy(const Copy& query) const;
+  [[nodiscard]] ExportPage copy(const Export& query) const;
 
  private:
   // Both functions add items to a page of a backup, and return false if not all of them fit.
-  [[nodiscard]] bool copy_messages(MessageId after, Copied& page) const;
-  [[nodiscard]] bool copy_ids(std::string_view after, Copied& page) const;
+  [[nodiscard]] bool copy_messages(MessageId after, ExportPage& page) const;
+  [[nodiscard]] bool copy_ids(std::string_view after, ExportPage& page) const;
 
   const Table& table_;
   const Spill& spill_;

@@ -22,7 +22,7 @@ inline constexpr Rule kDeadInstead = {.text = "Only the dead messages.", .exampl
 
 // Changes the given settings, and creates the queue if it does not exist.
 struct Configure {
-  using Answer = Configured;
+  using Answer = ConfigureResult;
   static constexpr Verb kVerb = {
       .name = "configure",
       .text = "Create a queue, or change its settings. Omitted settings are unchanged.",
@@ -100,7 +100,7 @@ inline constexpr Rule kThrough = {.internal = true};
 // repeated until all are gone. If `through` is unset, the first command sets it to the newest id,
 // so messages that arrive during the purge are kept.
 struct Purge {
-  using Answer = Moved;
+  using Answer = MoveResult;
   static constexpr Verb kVerb = {.name = "purge",
                                  .text = "Remove all messages, including those in flight.",
                                  .rights = rights::kAdmin,
@@ -116,7 +116,7 @@ struct Purge {
     io("dead", self.dead, kDeadInstead);
     io("through", self.through, kThrough);
   }
-  [[nodiscard]] bool advance(const Moved& step, Moved& total) {
+  [[nodiscard]] bool advance(const MoveResult& step, MoveResult& total) {
     through = step.through;
     total = {total.count + step.count, step.more, step.through};
     return step.more;
@@ -126,7 +126,7 @@ struct Purge {
 
 // Moves dead messages back into the queue. Like Purge, it is repeated in limited batches.
 struct Redrive {
-  using Answer = Moved;
+  using Answer = MoveResult;
   static constexpr Verb kVerb = {.name = "redrive",
                                  .text = "Move all dead messages to the end of the queue.",
                                  .rights = rights::kAdmin,
@@ -139,7 +139,7 @@ struct Redrive {
     io("queue", self.queue, kQueueName);
     io("through", self.through, kThrough);
   }
-  [[nodiscard]] bool advance(const Moved& step, Moved& total) {
+  [[nodiscard]] bool advance(const MoveResult& step, MoveResult& total) {
     through = step.through;
     total = {total.count + step.count, step.more, step.through};
     return step.more;
@@ -148,7 +148,7 @@ struct Redrive {
 };
 
 struct Drop {
-  using Answer = Dropped;
+  using Answer = DropResult;
   static constexpr Verb kVerb = {
       .name = "drop",
       .text = "Remove a queue. Fails with precondition_failed if it has messages.",
@@ -174,7 +174,7 @@ struct Drop {
 // Processes up to `limit` timers (message delays, delivery leases and TTLs) that are due at or
 // before `through`. The leader proposes this command.
 struct RunDue {
-  using Answer = Ran;
+  using Answer = RunDueResult;
   Stamp through = {};
   uint64_t limit = 0;
   static void fields(auto& self, auto& io) {

@@ -93,7 +93,7 @@ bool are_headers(std::string_view bytes) {
   return read_headers(bytes, headers);
 }
 
-std::string encode_head(const Stored& message) {
+std::string encode_head(const MessageRecord& message) {
   std::string record;
   Writer writer(record);
   const bool ends = message.expires_at != Stamp::never();
@@ -116,7 +116,7 @@ std::string encode_head(const Stored& message) {
   return record;
 }
 
-std::string encode_spilled(const Stored& message) {
+std::string encode_spilled(const MessageRecord& message) {
   std::string bytes;
   Writer writer(bytes);
   writer.stamp(message.produced_at);
@@ -124,13 +124,13 @@ std::string encode_spilled(const Stored& message) {
   return bytes;
 }
 
-void decode_spilled(std::string_view bytes, Stored& message) {
+void decode_spilled(std::string_view bytes, MessageRecord& message) {
   Reader reader(bytes);
   message.produced_at = reader.stamp();
   message.body = reader.rest();
 }
 
-std::string encode_death(const Course& course, Stamp at) {
+std::string encode_death(const DeliveryState& course, Stamp at) {
   std::string record;
   Writer writer(record);
   writer.varint(course.deliveries);
@@ -138,7 +138,7 @@ std::string encode_death(const Course& course, Stamp at) {
   return record;
 }
 
-MessageView view_of(MessageId id, const Stored& message, const Course& course) {
+MessageView view_of(MessageId id, const MessageRecord& message, const DeliveryState& course) {
   return {.id = id,
           .state = course.state,
           .delivery = course.delivery,
@@ -151,7 +151,7 @@ MessageView view_of(MessageId id, const Stored& message, const Course& course) {
           .body = message.body};
 }
 
-bool parse(std::string_view record, Stored& message) {
+bool parse(std::string_view record, MessageRecord& message) {
   Reader reader(record);
   const uint8_t first = reader.u8();
   message.priority = first & kPriorityMask;
@@ -174,7 +174,7 @@ bool parse(std::string_view record, Stored& message) {
          message.priority <= limits::kQueuePriorityMax;
 }
 
-bool parse(std::string_view record, Course& course) {
+bool parse(std::string_view record, DeliveryState& course) {
   return read_value(record, course) && !course.is_fresh() && course.state != MessageState::kDead &&
          (course.state == MessageState::kWaiting || course.until != Stamp::never());
 }
@@ -188,7 +188,7 @@ bool parse(std::string_view record, DedupRecord& dedup) {
   return read_value(record, dedup) && dedup.end != Stamp::never();
 }
 
-bool parse_dead(std::string_view record, Course& course, Stored& message) {
+bool parse_dead(std::string_view record, DeliveryState& course, MessageRecord& message) {
   Reader reader(record);
   course.state = MessageState::kDead;
   course.deliveries = reader.varint();

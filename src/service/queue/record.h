@@ -81,7 +81,7 @@ struct KeyParts {
 inline constexpr size_t kInlineBytesMax = 64;
 
 // The immutable part of a message.
-struct Stored {
+struct MessageRecord {
   uint64_t priority = 0;
   // For a large message, produced_at is stored with the body, and is unset until the body is read.
   Stamp produced_at = {};
@@ -89,30 +89,29 @@ struct Stored {
   std::string_view key = {};
   std::string_view headers = {};  // an encoded list (verb/bytes.h); empty if there are none
   std::string_view body = {};     // empty if the body is stored outside the table, at `spilled`
-  Spilled spilled = {};
+  SpillHandle spilled = {};
   [[nodiscard]] size_t body_bytes() const { return body.size() + spilled.bytes; }
 };
 
 // Encodes the timestamp and body of a large message, which are stored outside the table (Spill).
-[[nodiscard]] std::string encode_spilled(const Stored& message);
-void decode_spilled(std::string_view bytes, Stored& message);
+[[nodiscard]] std::string encode_spilled(const MessageRecord& message);
+void decode_spilled(std::string_view bytes, MessageRecord& message);
 
-// Course: the delivery state of a message.
-struct Course {
+struct DeliveryState {
   MessageState state = MessageState::kWaiting;
   uint64_t deliveries = 0;
   DeliveryNumber delivery = {};
   Stamp until = {};
   // Returns true if the message was never delayed or delivered. This is the default state, so it is
   // not written to the table.
-  [[nodiscard]] bool is_fresh() const { return *this == Course(); }
+  [[nodiscard]] bool is_fresh() const { return *this == DeliveryState(); }
   static void fields(auto& self, auto& io) {
     io("state", self.state);
     io("deliveries", self.deliveries);
     io("delivery", self.delivery);
     io("until", self.until);
   }
-  bool operator==(const Course&) const = default;
+  bool operator==(const DeliveryState&) const = default;
 };
 
 struct QueueRecord {
@@ -167,20 +166,22 @@ struct DedupRecord {
 
 // Encodes a message record without the body. If the body is short enough to be stored in the
 // record, the caller appends it.
-[[nodiscard]] std::string encode_head(const Stored& message);
+[[nodiscard]] std::string encode_head(const MessageRecord& message);
 // Encodes the prefix that turns a message record into the record of a dead message.
-[[nodiscard]] std::string encode_death(const Course& course, Stamp at);
+[[nodiscard]] std::string encode_death(const DeliveryState& course, Stamp at);
 
 // These functions parse untrusted snapshot data and return false if it is malformed. Headers are
 // validated separately by are_headers(), to keep ordinary reads cheap.
-[[nodiscard]] bool parse(std::string_view record, Stored& message);
-[[nodiscard]] bool parse(std::string_view record, Course& course);
+[[nodiscard]] bool parse(std::string_view record, MessageRecord& message);
+[[nodiscard]] bool parse(std::string_view record, DeliveryState& course);
 [[nodiscard]] bool parse(std::string_view record, QueueRecord& queue);
 [[nodiscard]] bool parse(std::string_view record, DedupRecord& dedup);
 // Parses the record of a dead message. `course.until` receives the time at which it died.
-[[nodiscard]] bool parse_dead(std::string_view record, Course& course, Stored& message);
+[[nodiscard]] bool parse_dead(std::string_view record, DeliveryState& course,
+                              MessageRecord& message);
 
-[[nodiscard]] MessageView view_of(MessageId id, const Stored& message, const Course& course);
+[[nodiscard]] MessageView view_of(MessageId id, const MessageRecord& message,
+                                  const DeliveryState& course);
 
 // REQUIRES: the record comes from the table, so it is well-formed.
 template <class T>

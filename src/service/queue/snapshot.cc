@@ -16,7 +16,7 @@ constexpr size_t kImageEntryBytesMax = 2 * limits::kValueBytesMax;
 // Describes the next item in the bytes of a snapshot: a table entry or the snapshot's trailer.
 struct ImageEntry {
   size_t bytes = 0;  // encoded size; 0 if the entry is incomplete or malformed
-  Spilled body = {};
+  SpillHandle body = {};
 };
 
 ImageEntry first_entry(std::string_view image) {
@@ -37,13 +37,13 @@ ImageEntry first_entry(std::string_view image) {
 // Wraps a snapshot of the table, and inserts the long message bodies, which are stored separately
 // in the Spill. The Spill is pinned meanwhile, because the snapshot still needs the bodies of
 // messages that are deleted after it began.
-class WithBodies final : public SnapshotSource {
+class SnapshotWithBodies final : public SnapshotSource {
  public:
-  WithBodies(Spill& spill, std::unique_ptr<SnapshotSource> table)
+  SnapshotWithBodies(Spill& spill, std::unique_ptr<SnapshotSource> table)
       : spill_(spill), table_(std::move(table)) {
     spill_.hold();
   }
-  ~WithBodies() override {
+  ~SnapshotWithBodies() override {
     table_.reset();
     spill_.release();
   }
@@ -80,7 +80,7 @@ class WithBodies final : public SnapshotSource {
 }  // namespace
 
 std::unique_ptr<SnapshotSource> snapshot_of(Table& table, Spill& spill) {
-  return std::make_unique<WithBodies>(spill, table.freeze());
+  return std::make_unique<SnapshotWithBodies>(spill, table.freeze());
 }
 
 Status SnapshotParser::parse(std::string_view piece, const OnEntry& on_entry) {
@@ -104,16 +104,16 @@ Status SnapshotParser::parse(std::string_view piece, const OnEntry& on_entry) {
   return Status::success();
 }
 
-Spilled body_of(std::string_view key, std::string_view record) {
+SpillHandle body_of(std::string_view key, std::string_view record) {
   KeyParts parts;
-  Stored message;
-  Course course;
+  MessageRecord message;
+  DeliveryState course;
   if (!parse_key(key, parts)) {
     return {};
   }
   const bool is_message = (parts.kind == Kind::kMessage && parse(record, message)) ||
                           (parts.kind == Kind::kDead && parse_dead(record, course, message));
-  return is_message ? message.spilled : Spilled();
+  return is_message ? message.spilled : SpillHandle();
 }
 
 }  // namespace quorate::service::queue

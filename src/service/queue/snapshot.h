@@ -25,7 +25,7 @@ class SnapshotParser {
  public:
   struct Entry {
     std::string_view table_entry = {};  // the input for Table::restore_piece()
-    Spilled body = {};
+    SpillHandle body = {};
     std::string_view body_bytes = {};
   };
   using OnEntry = std::function<Status(const Entry&)>;
@@ -42,6 +42,6 @@ class SnapshotParser {
 };
 
 // Returns the spilled body to which a table entry refers, if any.
-[[nodiscard]] Spilled body_of(std::string_view key, std::string_view record);
+[[nodiscard]] SpillHandle body_of(std::string_view key, std::string_view record);
 
 }  // namespace quorate::service::queue

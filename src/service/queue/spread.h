@@ -13,7 +13,7 @@
 //
 // The home group of a queue is the group that its name maps to. A node reads the number of
 // partitions from its replica of the home group, or else queries that group and caches the number.
-// A group rejects a command that assumes the wrong number (Repartitioned). Fenced commands are
+// A group rejects a command that assumes the wrong number (PartitionMismatch). Fenced commands are
 // rejected, because a fence cannot guard several groups atomically.
 #pragma once
 
@@ -67,7 +67,7 @@ class Spread {
   // false, with `done` untouched, if no routing is needed, as for an unpartitioned queue. The
   // caller must then send the call to the queue's own group.
   template <class V>
-  [[nodiscard]] bool try_route(Checked<V> checked, const CallOptions& options, DoneOf<V>& done,
+  [[nodiscard]] bool try_route(Validated<V> checked, const CallOptions& options, DoneOf<V>& done,
                                uint64_t& waiting);
   // Called when the Consume of a blocked consumer has failed. If the number of partitions has
   // changed since the consumer began to wait, moves the wait to the new partitions and returns
@@ -78,7 +78,7 @@ class Spread {
   // assuming the wrong number. Only the group of partition 0 is authoritative; a rejection by
   // another group just clears the cache entry. A queue that does not exist counts as having one
   // partition.
-  void learn(const Repartitioned& refusal, GroupId from) {
+  void learn(const PartitionMismatch& refusal, GroupId from) {
     if (from == api_.group_of(refusal.queue)) {
       learn(std::string(refusal.queue), std::max<uint64_t>(refusal.partitions, 1));
     } else if (const auto found = learned_.find(refusal.queue); found != learned_.end()) {
@@ -90,9 +90,9 @@ class Spread {
   template <class V>
   using Joined = std::vector<Result<typename V::Answer>>;
   template <class V>
-  struct Gathered;
+  struct SettleFanOut;
   template <class V>
-  struct Round;
+  struct PartitionRound;
 
   [[nodiscard]] std::optional<uint64_t> known_partitions(std::string_view queue) const;
   void learn(std::string queue, uint64_t partitions);
@@ -104,15 +104,15 @@ class Spread {
   template <class V>
   void configure(const V& verb, uint64_t partitions, const CallOptions& options, DoneOf<V> done);
   template <class V>
-  [[nodiscard]] std::vector<Share<V>> shares_of(const V& verb, uint64_t partitions,
-                                                const CallOptions& options);
+  [[nodiscard]] std::vector<PartitionBatch<V>> shares_of(const V& verb, uint64_t partitions,
+                                                         const CallOptions& options);
 
   template <class V>
-  void send(std::vector<Share<V>> shares, uint64_t partitions, const CallOptions& options,
+  void send(std::vector<PartitionBatch<V>> shares, uint64_t partitions, const CallOptions& options,
             DoneOf<V> done);
   void remove(const Drop& verb, uint64_t partitions, const CallOptions& options, DoneOf<Drop> done);
   template <class V>
-  void go_round(std::shared_ptr<Round<V>> round);
+  void go_round(std::shared_ptr<PartitionRound<V>> round);
   template <class V>
   void read(const V& verb, uint64_t partitions, const CallOptions& options, DoneOf<V> done);
   uint64_t wait(const Consume& verb, uint64_t partitions, const CallOptions& options,
@@ -133,13 +133,13 @@ class Spread {
   // Round-robin counters that choose the partition for producing (`sent`) and consuming
   // (`received`). Each queue has its own: with a single counter, a client that alternates between
   // two queues could always hit the same partition of each.
-  struct Turns {
+  struct RoundRobin {
     uint64_t sent = 0;
     uint64_t received = 0;
   };
-  [[nodiscard]] Turns& turns_of(std::string_view queue);
+  [[nodiscard]] RoundRobin& turns_of(std::string_view queue);
 
-  std::map<std::string, Turns, std::less<>> turns_;
+  std::map<std::string, RoundRobin, std::less<>> turns_;
   std::map<std::string, uint64_t, std::less<>> learned_;  // cached partition counts, by queue
 };
 
@@ -168,7 +168,7 @@ void Spread<Api>::learn(std::string queue, uint64_t partitions) {
 }
 
 template <class Api>
-typename Spread<Api>::Turns& Spread<Api>::turns_of(std::string_view queue) {
+typename Spread<Api>::RoundRobin& Spread<Api>::turns_of(std::string_view queue) {
   const auto found = turns_.find(queue);
   if (found != turns_.end()) {
     return found->second;
@@ -181,7 +181,7 @@ typename Spread<Api>::Turns& Spread<Api>::turns_of(std::string_view queue) {
 
 template <class Api>
 template <class V>
-bool Spread<Api>::try_route(Checked<V> checked, const CallOptions& options, DoneOf<V>& done,
+bool Spread<Api>::try_route(Validated<V> checked, const CallOptions& options, DoneOf<V>& done,
                             uint64_t& waiting) {
   if constexpr (!requires { checked->queue; }) {
     return false;
@@ -234,7 +234,7 @@ void Spread<Api>::ask(const V& verb, const CallOptions& options, DoneOf<V> done)
       api_.group_of(verb.queue), Info{verb.queue},
       {.timeout = options.timeout, .mode = options.mode, .kept_user = options.user()},
       [this, kept, alive = api_.waiters().alive()](const Result<QueueDetails>& details,
-                                                   const Origin& origin) {
+                                                   const AnswerOrigin& origin) {
         if (!alive) {
           return;
         }
@@ -257,22 +257,22 @@ template <class V>
 uint64_t Spread<Api>::call(const V& verb, uint64_t partitions, const CallOptions& options,
                            DoneOf<V> done) {
   if (!options.fence.none()) {
-    done(Result<typename V::Answer>(no_fence()), Origin{});
+    done(Result<typename V::Answer>(no_fence()), AnswerOrigin{});
     return 0;
   }
   if constexpr (std::same_as<V, Consume>) {
     return wait(verb, partitions, options, std::move(done));
-  } else if constexpr (std::same_as<V, Copy>) {
+  } else if constexpr (std::same_as<V, Export>) {
     api_.template read_from<V>(group_of(verb.queue, verb.partition % partitions), verb, options,
                                std::move(done));
   } else if constexpr (Api::template kIsQuery<V>) {
     read(verb, partitions, options, std::move(done));
   } else if constexpr (std::same_as<V, Drop>) {
     remove(verb, partitions, options, std::move(done));
-  } else if constexpr (Stepwise<V>) {
-    go_round(std::make_shared<Round<V>>(verb, partitions, options, std::move(done)));
+  } else if constexpr (RunsInSteps<V>) {
+    go_round(std::make_shared<PartitionRound<V>>(verb, partitions, options, std::move(done)));
   } else if constexpr (!std::constructible_from<Partitioned::Op, V>) {
-    done(Result<typename V::Answer>(not_spread(V::kVerb.name)), Origin{});
+    done(Result<typename V::Answer>(not_spread(V::kVerb.name)), AnswerOrigin{});
   } else {
     send(shares_of(verb, partitions, options), partitions, options, std::move(done));
   }
@@ -283,8 +283,8 @@ uint64_t Spread<Api>::call(const V& verb, uint64_t partitions, const CallOptions
 
 template <class Api>
 template <class V>
-struct Spread<Api>::Round {
-  Round(const V& asked, uint64_t count, const CallOptions& options, DoneOf<V> then)
+struct Spread<Api>::PartitionRound {
+  PartitionRound(const V& asked, uint64_t count, const CallOptions& options, DoneOf<V> then)
       : verb(asked),
         partitions(count),
         timeout(options.timeout),
@@ -323,10 +323,10 @@ void Spread<Api>::configure(const V& verb, uint64_t partitions, const CallOption
     refusal = has_partitions(partitions);
   }
   if (!refusal.ok()) {
-    done(Result<Configured>(std::move(refusal)), Origin{});
+    done(Result<ConfigureResult>(std::move(refusal)), AnswerOrigin{});
     return;
   }
-  go_round(std::make_shared<Round<V>>(verb, wanted, options, std::move(done)));
+  go_round(std::make_shared<PartitionRound<V>>(verb, wanted, options, std::move(done)));
 }
 
 // Drops a partitioned queue, after checking that it is empty. In phase one, all partitions stop
@@ -337,10 +337,11 @@ template <class Api>
 void Spread<Api>::remove(const Drop& verb, uint64_t partitions, const CallOptions& options,
                          DoneOf<Drop> done) {
   const Drop first = {.queue = verb.queue, .prepares = true};
-  const auto round = std::make_shared<Round<Drop>>(first, partitions, options, std::move(done));
+  const auto round =
+      std::make_shared<PartitionRound<Drop>>(first, partitions, options, std::move(done));
   read(Info{verb.queue}, partitions, {.timeout = options.timeout},
        [this, round, alive = api_.waiters().alive()](const Result<QueueDetails>& details,
-                                                     const Origin& origin) {
+                                                     const AnswerOrigin& origin) {
          if (!alive) {
            return;
          }
@@ -361,7 +362,7 @@ void Spread<Api>::remove(const Drop& verb, uint64_t partitions, const CallOption
            }
          }
          if (!refusal.ok()) {
-           round->done(Result<Dropped>(std::move(refusal)), origin);
+           round->done(Result<DropResult>(std::move(refusal)), origin);
            return;
          }
          go_round(round);
@@ -370,7 +371,7 @@ void Spread<Api>::remove(const Drop& verb, uint64_t partitions, const CallOption
 
 template <class Api>
 template <class V>
-void Spread<Api>::go_round(std::shared_ptr<Round<V>> round) {
+void Spread<Api>::go_round(std::shared_ptr<PartitionRound<V>> round) {
   const uint64_t partition = round->partition();
   bool has_key = std::exchange(round->is_first_step, false);
   if constexpr (std::same_as<V, Drop>) {
@@ -384,7 +385,7 @@ void Spread<Api>::go_round(std::shared_ptr<Round<V>> round) {
       Partitioned{partition, round->partitions, *round->verb},
       {.timeout = round->timeout, .key = key},
       [this, round, alive = api_.waiters().alive()](const Result<typename V::Answer>& answer,
-                                                    const Origin& origin) {
+                                                    const AnswerOrigin& origin) {
         if (!alive) {
           return;
         }
@@ -395,11 +396,11 @@ void Spread<Api>::go_round(std::shared_ptr<Round<V>> round) {
           // messages, then report the error.
           if (is_refused && round->at > 0 && round->settings.has_value()) {
             const Configure again = configure_as(round->verb->queue, *round->settings);
-            const auto tell = [round, refusal = answer.status()](const Result<Configured>&,
-                                                                 const Origin& where) {
-              round->done(Result<Dropped>(refusal), where);
+            const auto tell = [round, refusal = answer.status()](const Result<ConfigureResult>&,
+                                                                 const AnswerOrigin& where) {
+              round->done(Result<DropResult>(refusal), where);
             };
-            return go_round(std::make_shared<Round<Configure>>(
+            return go_round(std::make_shared<PartitionRound<Configure>>(
                 again, round->partitions, CallOptions{.timeout = round->timeout}, tell));
           }
         }
@@ -407,7 +408,7 @@ void Spread<Api>::go_round(std::shared_ptr<Round<V>> round) {
           round->done(answer, origin);
           return;
         }
-        if constexpr (Stepwise<V>) {
+        if constexpr (RunsInSteps<V>) {
           if (round->verb->advance(*answer, round->total)) {
             return go_round(round);
           }
@@ -436,7 +437,7 @@ void Spread<Api>::go_round(std::shared_ptr<Round<V>> round) {
 
 // ---- queries ------------------------------------------------------------------------------------
 
-inline void join(const QueueDetails& part, const Origin&, QueueDetails& total) {
+inline void join(const QueueDetails& part, const AnswerOrigin&, QueueDetails& total) {
   if (total.number.none()) {
     total = part;
     return;
@@ -446,12 +447,12 @@ inline void join(const QueueDetails& part, const Origin&, QueueDetails& total) {
     total.oldest = part.oldest;
   }
 }
-inline void join(const MessagePage& part, const Origin&, MessagePage& total) {
+inline void join(const MessagePage& part, const AnswerOrigin&, MessagePage& total) {
   total.messages.insert(total.messages.end(), part.messages.begin(), part.messages.end());
   total.more = total.more || part.more;
 }
-inline void join(const Places& part, const Origin& origin, Places& total) {
-  for (Places::Place place : part.partitions) {
+inline void join(const PartitionList& part, const AnswerOrigin& origin, PartitionList& total) {
+  for (PartitionList::PartitionInfo place : part.partitions) {
     place.group = origin.group;
     place.node = origin.node;
     total.partitions.push_back(place);
@@ -495,20 +496,20 @@ template <class Api>
 template <class V>
 void Spread<Api>::read(const V& verb, uint64_t partitions, const CallOptions& options,
                        DoneOf<V> done) {
-  struct All {
+  struct FanOut {
     OwnedVerb<V> verb;
     DoneOf<V> done;
     size_t left;
-    std::vector<std::optional<std::pair<OwnedVerb<typename V::Answer>, Origin>>> answers;
+    std::vector<std::optional<std::pair<OwnedVerb<typename V::Answer>, AnswerOrigin>>> answers;
     Status failure;
   };
-  const auto all = std::make_shared<All>(
-      All{OwnedVerb<V>(verb), std::move(done), partitions, {}, Status::success()});
+  const auto all = std::make_shared<FanOut>(
+      FanOut{OwnedVerb<V>(verb), std::move(done), partitions, {}, Status::success()});
   all->answers.resize(partitions);
   for (uint64_t partition = 0; partition < partitions; ++partition) {
     api_.template read_from<V>(
         group_of(verb.queue, partition), verb, options,
-        [all, partition](const Result<typename V::Answer>& answer, const Origin& origin) {
+        [all, partition](const Result<typename V::Answer>& answer, const AnswerOrigin& origin) {
           if (answer.ok()) {
             all->answers[partition].emplace(OwnedVerb<typename V::Answer>(*answer), origin);
           } else {
@@ -542,8 +543,8 @@ void Spread<Api>::read(const V& verb, uint64_t partitions, const CallOptions& op
 
 template <class Api>
 template <class V>
-std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
-                                             const CallOptions& options) {
+std::vector<PartitionBatch<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
+                                                      const CallOptions& options) {
   if constexpr (std::same_as<V, Produce>) {
     // Choose a partition for messages without an ordering key. A retry must reach the same
     // partition, so the choice is derived from the request's idempotency key or the message's
@@ -562,7 +563,7 @@ std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
     };
     return split(rest, &V::messages, verb.messages, choose);
   } else if constexpr (std::same_as<V, Restore>) {
-    std::vector<Share<V>> shares = split(
+    std::vector<PartitionBatch<V>> shares = split(
         V{.queue = verb.queue}, &V::messages, verb.messages, [&](const Restore::Message& message) {
           return message.key.empty() ? partition_of(message.number, partitions)
                                      : partition_of(message.key, partitions);
@@ -578,12 +579,13 @@ std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
       rest.through =
           partition_of(verb.through, partitions) == partition ? verb.through : MessageId();
       if (!rest.ids.empty() || !rest.through.none()) {
-        const auto share = std::find_if(shares.begin(), shares.end(), [&](const Share<V>& each) {
-          return each.partition == partition;
-        });
-        Share<V>& into = share == shares.end()
-                             ? shares.emplace_back(Share<V>{.partition = partition, .verb = rest})
-                             : *share;
+        const auto share = std::find_if(
+            shares.begin(), shares.end(),
+            [&](const PartitionBatch<V>& each) { return each.partition == partition; });
+        PartitionBatch<V>& into =
+            share == shares.end()
+                ? shares.emplace_back(PartitionBatch<V>{.partition = partition, .verb = rest})
+                : *share;
         into.verb.ids = rest.ids;
         into.verb.through = rest.through;
       }
@@ -606,26 +608,28 @@ std::vector<Share<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
 
 template <class Api>
 template <class V>
-struct Spread<Api>::Gathered {
-  struct Part {
+struct Spread<Api>::SettleFanOut {
+  struct PartitionReceipts {
     std::vector<size_t> places = {};
     std::vector<Receipt> receipts = {};
     Result<typename V::Answer> answer =
         Status(Code::kUnavailable, "the request was not sent to this partition");
   };
 
-  void merge_part(const Part& part, Produced& total) const {
+  void merge_part(const PartitionReceipts& part, ProduceResult& total) const {
     for (size_t at = 0; at < part.places.size(); ++at) {
       total.messages.resize(std::max(total.messages.size(), part.places[at] + 1));
       total.messages[part.places[at]] = part.answer->messages[at];
     }
   }
-  void merge_part(const Part& part, Settled& total) const {
+  void merge_part(const PartitionReceipts& part, SettleResult& total) const {
     total.done += part.answer->done;
     total.lease_end = std::max(total.lease_end, part.answer->lease_end);
     total.stale.insert(total.stale.end(), part.answer->stale.begin(), part.answer->stale.end());
   }
-  void merge_part(const Part& part, Moved& total) const { total.count += part.answer->count; }
+  void merge_part(const PartitionReceipts& part, MoveResult& total) const {
+    total.count += part.answer->count;
+  }
 
   // Merges the results of all partitions. The outcome is unknown if only some partitions succeeded,
   // or if the outcome in any partition is unknown.
@@ -634,13 +638,13 @@ struct Spread<Api>::Gathered {
     Status stale;
     Status failure;
     size_t done_ones = 0;
-    for (const Part& part : parts) {
+    for (const PartitionReceipts& part : parts) {
       if (part.answer.ok()) {
         ++done_ones;
         merge_part(part, total);
       } else if (part.answer.status().code() == Code::kLeaseLost) {
         stale = part.answer.status();
-        if constexpr (std::same_as<typename V::Answer, Settled>) {
+        if constexpr (std::same_as<typename V::Answer, SettleResult>) {
           total.stale.insert(total.stale.end(), part.receipts.begin(), part.receipts.end());
         }
       } else if (failure.ok() || part.answer.status().code() == Code::kUnknownOutcome) {
@@ -661,25 +665,25 @@ struct Spread<Api>::Gathered {
     return Result<typename V::Answer>(total);
   }
 
-  std::vector<Part> parts = {};
+  std::vector<PartitionReceipts> parts = {};
   size_t left = 0;
   DoneOf<V> done;
 };
 
 template <class Api>
 template <class V>
-void Spread<Api>::send(std::vector<Share<V>> shares, uint64_t partitions,
+void Spread<Api>::send(std::vector<PartitionBatch<V>> shares, uint64_t partitions,
                        const CallOptions& options, DoneOf<V> done) {
   if (shares.size() == 1) {
-    Share<V>& share = shares.front();
+    PartitionBatch<V>& share = shares.front();
     const GroupId group = group_of(share.verb.queue, share.partition);
     return api_.template propose_to<V>(
         group, Partitioned{share.partition, partitions, std::move(share.verb)}, options,
         std::move(done));
   }
-  using All = Gathered<V>;
+  using All = SettleFanOut<V>;
   const auto all = std::make_shared<All>(All{.left = shares.size(), .done = std::move(done)});
-  for (Share<V>& share : shares) {
+  for (PartitionBatch<V>& share : shares) {
     auto& part = all->parts.emplace_back();
     part.places = std::move(share.places);
     if constexpr (requires { share.verb.receipts; }) {
@@ -687,11 +691,11 @@ void Spread<Api>::send(std::vector<Share<V>> shares, uint64_t partitions,
     }
   }
   for (size_t at = 0; at < shares.size(); ++at) {
-    Share<V>& share = shares[at];
+    PartitionBatch<V>& share = shares[at];
     const GroupId group = group_of(share.verb.queue, share.partition);
     api_.template propose_to<V>(
         group, Partitioned{share.partition, partitions, std::move(share.verb)}, options,
-        [all, at](const Result<typename V::Answer>& answer, const Origin& origin) {
+        [all, at](const Result<typename V::Answer>& answer, const AnswerOrigin& origin) {
           all->parts[at].answer = answer;
           if (--all->left == 0) {
             all->done(all->joined(), origin);
@@ -706,9 +710,9 @@ template <class Api>
 uint64_t Spread<Api>::wait(const Consume& verb, uint64_t partitions, const CallOptions& options,
                            DoneOf<Consume> done) {
   if (api_.waiters().is_full()) {
-    done(Result<Delivered>(
+    done(Result<ConsumeResult>(
              Status(Code::kResourceExhausted, "too many clients are waiting at this node")),
-         Origin{});
+         AnswerOrigin{});
     return 0;
   }
   const auto kept = api_.keep(verb, options, std::move(done));
@@ -758,8 +762,8 @@ bool Spread<Api>::change(uint64_t wait, const std::shared_ptr<Kept>& kept) {
   if (kept->options.fence.none()) {
     api_.waiters().change(wait, waits_of(kept, partitions));
   } else if (api_.waiters().end_attempt(wait, Waiters::Outcome::kServed, {}) ==
-             Waiters::Next::kAnswer) {
-    kept->done(Result<Delivered>(no_fence()), Origin{});
+             Waiters::NextAction::kAnswer) {
+    kept->done(Result<ConsumeResult>(no_fence()), AnswerOrigin{});
   }
   return true;
 }

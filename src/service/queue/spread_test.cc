@@ -90,16 +90,16 @@ class QueueSpreadTest : public ::testing::Test {
   template <class V>
   Result<typename V::Answer> call(const V& verb, const CallOptions& options = {}) {
     Result<typename V::Answer> said = Status(Code::kTimeout, "no answer");
-    (void)api.call(verb, options, [&said](const Result<typename V::Answer>& answer, const Origin&) {
-      said = answer;
-    });
+    (void)api.call(
+        verb, options,
+        [&said](const Result<typename V::Answer>& answer, const AnswerOrigin&) { said = answer; });
     return said;
   }
   // Consumes without waiting, and returns the bodies and receipts.
   std::vector<std::pair<std::string, Receipt>> consume_now(uint64_t limit) {
     std::vector<std::pair<std::string, Receipt>> taken;
     (void)api.call(Consume{.queue = "q", .limit = limit}, {},
-                   [&taken](const Result<Delivered>& answer, const Origin&) {
+                   [&taken](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
                      for (const MessageView& message : answer->messages) {
                        taken.emplace_back(message.body, answer->receipt_of(message));
                      }
@@ -124,7 +124,7 @@ TEST_F(QueueSpreadTest, a_node_that_is_cut_off_does_not_report_that_the_partitio
   const Instant until = Instant() + Duration::seconds(1);
   std::vector<Code> codes;
   (void)api.call(Consume{.queue = "q"}, {.until = until},
-                 [&codes](const Result<Delivered>& answer, const Origin&) {
+                 [&codes](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
                    codes.push_back(answer.status().code());
                  });
   api.waiters().poll(until);
@@ -136,7 +136,7 @@ TEST_F(QueueSpreadTest, a_retry_at_a_node_that_lags_is_not_taken_for_another_req
   groups.reads_here = false;
   Api<State> lagging(groups);
   (void)lagging.call(Produce{"q", {{.body = "learns of one partition"}}}, {},
-                     [](const Result<Produced>&, const Origin&) {});
+                     [](const Result<ProduceResult>&, const AnswerOrigin&) {});
   ASSERT_TRUE(call(Purge{"q"}).ok());
   make();
   const Produce produce{"q",
@@ -146,15 +146,16 @@ TEST_F(QueueSpreadTest, a_retry_at_a_node_that_lags_is_not_taken_for_another_req
                          {.body = "4", .key = "d"},
                          {.body = "5", .key = "e"}}};
   const CallOptions once{.key = CommandKey::of("once")};
-  const Result<Produced> first = call(produce, once);
+  const Result<ProduceResult> first = call(produce, once);
   ASSERT_TRUE(first.ok());
-  std::vector<Result<Produced>> again;
+  std::vector<Result<ProduceResult>> again;
   for (int tries = 0; tries < 2; ++tries) {
-    (void)lagging.call(produce, once, [&again](const Result<Produced>& answer, const Origin&) {
-      again.push_back(answer);
-    });
+    (void)lagging.call(produce, once,
+                       [&again](const Result<ProduceResult>& answer, const AnswerOrigin&) {
+                         again.push_back(answer);
+                       });
   }
-  EXPECT_EQ(row_of(again.at(0).status().code()).retry, Retry::kSafe);
+  EXPECT_EQ(row_of(again.at(0).status().code()).retry, RetrySafety::kSafe);
   ASSERT_TRUE(again.at(1).ok());
   EXPECT_EQ(*again[1], *first);
   EXPECT_EQ(call(Info{"q"})->counts.waiting, 5u);
@@ -165,17 +166,19 @@ TEST_F(QueueSpreadTest, a_node_that_lags_does_not_show_one_partition_as_the_whol
   const auto lags = [this](const auto& query, const auto& check) {
     Api<State> lagging(groups);
     ASSERT_TRUE(call(Configure{"q"}).ok());
-    (void)lagging.call(Purge{"q"}, {}, [](const auto&, const Origin&) {});  // it sees one partition
+    (void)lagging.call(Purge{"q"}, {},
+                       [](const auto&, const AnswerOrigin&) {});  // it sees one partition
     make();
     for (int each = 0; each < 3; ++each) {
       ASSERT_TRUE(call(Produce{"q", {{.body = "in the next partition"}}}).ok());
     }
-    (void)lagging.call(query, {}, [&](const auto& answer, const Origin&) { check(*answer); });
+    (void)lagging.call(query, {}, [&](const auto& answer, const AnswerOrigin&) { check(*answer); });
     ASSERT_TRUE(call(Purge{"q"}).ok() && call(Drop{"q"}).ok());
   };
   lags(Info{"q"}, [](const QueueDetails& details) { EXPECT_EQ(details.counts.waiting, 3u); });
   lags(Peek{"q"}, [](const MessagePage& page) { EXPECT_EQ(page.messages.size(), 3u); });
-  lags(Partitions{"q"}, [](const Places& places) { EXPECT_EQ(places.partitions.size(), 3u); });
+  lags(Partitions{"q"},
+       [](const PartitionList& places) { EXPECT_EQ(places.partitions.size(), 3u); });
 }
 
 TEST_F(QueueSpreadTest, the_partitions_share_the_size_limit_of_a_peek) {
@@ -208,10 +211,10 @@ TEST_F(QueueSpreadTest, messages_of_a_key_stay_in_order_and_all_are_delivered) {
       produce.messages.push_back({.body = body, .key = key});
     }
   }
-  const Result<Produced> sent = call(produce);
+  const Result<ProduceResult> sent = call(produce);
   ASSERT_TRUE(sent.ok()) << sent.status().to_string();
   std::set<MessageId> ids;
-  for (const Produced::Place& place : sent->messages) {
+  for (const ProduceResult::ProducedId& place : sent->messages) {
     EXPECT_TRUE(place.is_new && ids.insert(place.id).second);
   }
   EXPECT_EQ(ids.size(), 60u) << "no two messages of a queue have one number";
@@ -235,7 +238,7 @@ TEST_F(QueueSpreadTest, the_sequence_numbers_of_a_writer_are_deduplicated_in_its
   const std::vector<std::string> writers = {"a", "b", "c", "d", "e", "f", "g", "h"};
   std::set<uint64_t> partitions;
   for (const std::string& writer : writers) {
-    const Result<Produced> sent = call(Append{"q", writer, 1, {"one", "two"}});
+    const Result<ProduceResult> sent = call(Append{"q", writer, 1, {"one", "two"}});
     ASSERT_TRUE(sent.ok()) << sent.status().to_string();
     EXPECT_TRUE(sent->messages.at(0).is_new && sent->messages.at(1).is_new);
     partitions.insert(partition_of(sent->messages.at(0).id, 3));
@@ -243,7 +246,7 @@ TEST_F(QueueSpreadTest, the_sequence_numbers_of_a_writer_are_deduplicated_in_its
   EXPECT_EQ(partitions.size(), 3u) << "writers are spread over the partitions";
   groups.now = groups.now + Duration::seconds(86'400);  // message ids expire meanwhile
   for (const std::string& writer : writers) {
-    const Result<Produced> sent = call(Append{"q", writer, 2, {"two", "three"}});
+    const Result<ProduceResult> sent = call(Append{"q", writer, 2, {"two", "three"}});
     ASSERT_TRUE(sent.ok()) << sent.status().to_string();
     EXPECT_TRUE(!sent->messages.at(0).is_new && sent->messages.at(1).is_new);
   }
@@ -263,7 +266,7 @@ TEST_F(QueueSpreadTest, one_call_acknowledges_receipts_of_several_partitions) {
   }
   ASSERT_EQ(receipts.size(), 6u);
   EXPECT_EQ(call(Ack{"q", {receipts[0]}})->done, 1u);
-  const Result<Settled> rest = call(Ack{"q", receipts});
+  const Result<SettleResult> rest = call(Ack{"q", receipts});
   EXPECT_EQ(rest->done, 5u);
   EXPECT_EQ(rest->stale, std::vector<Receipt>{receipts[0]});
   EXPECT_EQ(call(Ack{"q", receipts}).status().code(), Code::kLeaseLost);
@@ -302,7 +305,7 @@ TEST_F(QueueSpreadTest, a_message_in_any_partition_wakes_a_waiting_consumer_with
   const Instant until = Instant::from_nanos(1'000'000'000);
   const auto wait = [&] {
     return api.call(Consume{.queue = "q"}, {.until = until},
-                    [&heard](const Result<Delivered>& answer, const Origin&) {
+                    [&heard](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
                       heard = answer->messages.empty() ? "nothing" : answer->messages[0].body;
                     });
   };
@@ -344,7 +347,7 @@ TEST_F(QueueSpreadTest, a_leaderless_group_does_not_block_the_other_partitions) 
   const Instant until = Instant::from_nanos(1'000'000'000);
   for (int client = 0; client < 2; ++client) {
     (void)api.call(Consume{.queue = "q"}, {.until = until},
-                   [&heard](const Result<Delivered>& answer, const Origin&) {
+                   [&heard](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
                      heard += answer->messages.size();
                    });
   }
@@ -388,8 +391,8 @@ TEST_F(QueueSpreadTest, clients_that_use_two_queues_in_turn_use_all_partitions_o
     ASSERT_TRUE(call(Produce{"p", {{.body = "x"}}}).ok());
   }
   for (const char* queue : {"q", "p"}) {
-    const Result<Places> places = call(Partitions{queue});
-    for (const Places::Place& place : places->partitions) {
+    const Result<PartitionList> places = call(Partitions{queue});
+    for (const PartitionList::PartitionInfo& place : places->partitions) {
       EXPECT_EQ(place.counts.waiting, 6 / places->partitions.size()) << queue;
     }
   }
@@ -416,7 +419,7 @@ TEST_F(QueueSpreadTest, the_number_of_partitions_is_chosen_while_the_queue_is_em
   EXPECT_EQ(call(Info{"q"})->settings.lease, Duration::seconds(9));
   EXPECT_EQ(call(Consume{.queue = "q"}, {.fence = {{}, "lock", Token(1)}}).status().code(),
             Code::kInvalidArgument);
-  const Result<Places> places = call(Partitions{"q"});
+  const Result<PartitionList> places = call(Partitions{"q"});
   ASSERT_EQ(places->partitions.size(), 3u);
   EXPECT_NE(places->partitions[0].group, places->partitions[1].group);
 }
@@ -483,9 +486,9 @@ TEST_F(QueueSpreadTest, a_removal_that_is_refused_halfway_forgets_no_ids) {
     }
   };
   EXPECT_EQ(call(Drop{"q"}).status().code(), Code::kPreconditionFailed);
-  const Result<Produced> again = call(produce);
+  const Result<ProduceResult> again = call(produce);
   ASSERT_TRUE(again.ok()) << again.status().to_string();
-  for (const Produced::Place& place : again->messages) {
+  for (const ProduceResult::ProducedId& place : again->messages) {
     EXPECT_FALSE(place.is_new);
   }
 }
@@ -496,7 +499,7 @@ TEST_F(QueueSpreadTest, a_waiting_consumer_detects_repartitioning_at_once) {
   for (const uint64_t partitions : {3, 1, 2}) {
     heard.clear();
     (void)api.call(Consume{.queue = "q"}, {.until = until},
-                   [&heard](const Result<Delivered>& answer, const Origin&) {
+                   [&heard](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
                      heard = answer->messages.empty() ? "nothing" : answer->messages[0].body;
                    });
     (void)call(Drop{"q"});
@@ -521,11 +524,11 @@ TEST_F(QueueSpreadTest, a_waiting_consumer_detects_repartitioning_at_once) {
 TEST_F(QueueSpreadTest, one_of_two_concurrent_requests_for_different_partition_counts_fails) {
   groups.reads_here = false;
   Api<State> elsewhere{groups};
-  (void)elsewhere.call(Info{"q"}, {}, [](const Result<QueueDetails>&, const Origin&) {});
+  (void)elsewhere.call(Info{"q"}, {}, [](const Result<QueueDetails>&, const AnswerOrigin&) {});
   make();
   Code said = Code::kOk;
   (void)elsewhere.call(Configure{.queue = "q", .partitions = 2}, {},
-                       [&said](const Result<Configured>& answer, const Origin&) {
+                       [&said](const Result<ConfigureResult>& answer, const AnswerOrigin&) {
                          said = answer.ok() ? Code::kOk : answer.status().code();
                        });
   EXPECT_EQ(said, Code::kPreconditionFailed);
@@ -540,7 +543,7 @@ TEST_F(QueueSpreadTest, a_node_without_a_replica_learns_the_partition_count_from
   const auto send = [&elsewhere](std::string_view queue) {
     Code said = Code::kTimeout;
     (void)elsewhere.call(Produce{queue, {{.body = "x"}}}, {},
-                         [&said](const Result<Produced>& answer, const Origin&) {
+                         [&said](const Result<ProduceResult>& answer, const AnswerOrigin&) {
                            said = answer.ok() ? Code::kOk : answer.status().code();
                          });
     return said;
@@ -562,7 +565,7 @@ TEST_F(QueueSpreadTest, a_request_with_a_stale_partition_count_can_reuse_its_ide
   const auto send = [&elsewhere](const CallOptions& options) {
     Code said = Code::kOk;
     (void)elsewhere.call(Produce{"q", {{.body = "x"}}}, options,
-                         [&said](const Result<Produced>& answer, const Origin&) {
+                         [&said](const Result<ProduceResult>& answer, const AnswerOrigin&) {
                            said = answer.ok() ? Code::kOk : answer.status().code();
                          });
     return said;
@@ -583,10 +586,11 @@ TEST_F(QueueSpreadTest, a_repeated_request_finds_its_partitions_however_late_it_
   const Produce produce{"q", {{.body = "x", .key = "a"}, {.body = "y"}}};
   for (int request = 0; request < 20; ++request) {
     const CommandKey key = CommandKey::of(std::to_string(request));
-    const Result<Produced> first = call(produce, {.key = key});
+    const Result<ProduceResult> first = call(produce, {.key = key});
     ASSERT_TRUE(first.ok()) << first.status().to_string();
     for (const int late : {1, 20}) {
-      const Result<Produced> again = call(produce, {.key = repeated(key, Duration::seconds(late))});
+      const Result<ProduceResult> again =
+          call(produce, {.key = repeated(key, Duration::seconds(late))});
       ASSERT_TRUE(again.ok()) << again.status().to_string();
       EXPECT_EQ(again->messages, first->messages);
     }
@@ -604,7 +608,7 @@ TEST_F(QueueSpreadTest, a_consumer_of_a_node_without_a_replica_finds_all_partiti
   for (const Instant until : {Instant(), Instant::from_nanos(1'000'000'000)}) {
     Api<State> elsewhere{groups};
     (void)elsewhere.call(Consume{.queue = "q"}, {.until = until},
-                         [&heard](const Result<Delivered>& answer, const Origin&) {
+                         [&heard](const Result<ConsumeResult>& answer, const AnswerOrigin&) {
                            heard += answer->messages.size();
                          });
     elsewhere.waiters().poll(Instant::from_nanos(100'000'000));
@@ -618,12 +622,12 @@ TEST_F(QueueSpreadTest, a_fence_on_a_partitioned_queue_is_refused_even_by_an_out
   Api<State> elsewhere{groups};
   ASSERT_TRUE(call(Configure{.queue = "q"}).ok());
   (void)elsewhere.call(Produce{"q", {{.body = "x"}}}, {},
-                       [](const Result<Produced>&, const Origin&) {});
+                       [](const Result<ProduceResult>&, const AnswerOrigin&) {});
   ASSERT_EQ(call(Purge{.queue = "q"})->count, 1u);
   make();
   Code said = Code::kOk;
   (void)elsewhere.call(Produce{"q", {{.body = "x"}}}, {.fence = {{}, "lock", Token(1)}},
-                       [&said](const Result<Produced>& answer, const Origin&) {
+                       [&said](const Result<ProduceResult>& answer, const AnswerOrigin&) {
                          said = answer.ok() ? Code::kOk : answer.status().code();
                        });
   EXPECT_EQ(said, Code::kUnavailable);

@@ -59,7 +59,7 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
   Answer answer = std::visit(
       [&](const auto& fields) -> Answer {
         if (partitioned_ != 0 && partitions_of(undivided(fields)) != 1) {
-          return Repartitioned{undivided(fields), partitions_of(undivided(fields))};
+          return PartitionMismatch{undivided(fields), partitions_of(undivided(fields))};
         }
         return run(fields, context);
       },
@@ -137,7 +137,7 @@ Answer State::run(const Configure& command, const ApplyContext&) {
   set_if(command.drops_oldest, settings.drops_oldest);
   set_if(command.paused, settings.is_paused);
   touch(*queue);
-  return Configured{is_new};
+  return ConfigureResult{is_new};
 }
 
 // ---- partitions ---------------------------------------------------------------------------------
@@ -159,20 +159,20 @@ Answer State::run(const Partitioned& command, const ApplyContext& context) {
     return too_many_queues();
   }
   if (queue == nullptr && std::holds_alternative<Drop>(command.op)) {
-    return Dropped{};  // an earlier attempt has dropped this partition
+    return DropResult{};  // an earlier attempt has dropped this partition
   }
   if (configures) {
     RETURN_IF_ERROR(become_partition(*queue, command));
   }
   if (queue == nullptr || queue->record.partition != command.partition ||
       queue->record.settings.partitions != command.partitions) {
-    return Repartitioned{name, queue == nullptr ? 0 : queue->record.settings.partitions};
+    return PartitionMismatch{name, queue == nullptr ? 0 : queue->record.settings.partitions};
   }
   if (queue->record.is_leaving && !std::holds_alternative<Drop>(command.op)) {
     return Status(Code::kUnavailable, "the queue is being removed");
   }
   Answer answer = std::visit([&](const auto& fields) { return run(fields, context); }, command.op);
-  if (Configured* const configured = std::get_if<Configured>(&answer)) {
+  if (ConfigureResult* const configured = std::get_if<ConfigureResult>(&answer)) {
     configured->created = is_new;
   }
   return answer;
@@ -224,7 +224,7 @@ Answer State::run(const Drop& command, const ApplyContext&) {
   if (command.prepares) {
     queue->record.is_leaving = true;
     touch(*queue);
-    return Dropped{};
+    return DropResult{};
   }
   if (queue->record.settings.partitions != 1) {
     --partitioned_;
@@ -233,13 +233,13 @@ Answer State::run(const Drop& command, const ApplyContext&) {
   table_.erase(queue_key(queue->name));
   numbers_.erase(queue->record.number);
   queues_.erase(queues_.find(command.queue));
-  return Dropped{};  // the queue's deduplication ids and fencing tokens expire on their own
+  return DropResult{};  // the queue's deduplication ids and fencing tokens expire on their own
 }
 
 // ---- sending ------------------------------------------------------------------------------------
 
 Answer State::run(const Produce& command, const ApplyContext& context) {
-  const Load load = load_of(find(command.queue), command, context);
+  const MessageTotals load = load_of(find(command.queue), command, context);
   RETURN_IF_ERROR(check_room(load.bytes));
   Queue* const queue = find_or_make(command.queue);
   if (queue == nullptr) {
@@ -247,7 +247,7 @@ Answer State::run(const Produce& command, const ApplyContext& context) {
   }
   RETURN_IF_ERROR(make_room(*queue, load));
   touch(*queue);
-  Produced produced;
+  ProduceResult produced;
   produced.messages.reserve(command.messages.size());
   for (const Produce::Message& message : command.messages) {
     produced.messages.push_back(add_message(*queue, message, context));
@@ -265,11 +265,11 @@ Status State::check_room(size_t bytes) const {
 
 // Counts the messages that are not duplicates, and their bytes. `queue` is null if it does not
 // exist yet.
-State::Load State::load_of(const Queue* queue, const Produce& produce,
-                           const ApplyContext& context) const {
+State::MessageTotals State::load_of(const Queue* queue, const Produce& produce,
+                                    const ApplyContext& context) const {
   const Settings settings = queue != nullptr ? queue->record.settings : Settings();
   const bool remembers = settings.dedup_window > Duration();
-  Load load;
+  MessageTotals load;
   std::set<std::string_view> ids;
   for (const Produce::Message& message : produce.messages) {
     const bool is_known = !message.dedup.empty() &&
@@ -286,7 +286,7 @@ State::Load State::load_of(const Queue* queue, const Produce& produce,
 // Checks that the new messages fit within the queue's limits. With the setting `drops_oldest`, it
 // evicts old messages to make room. Produce creates a missing queue before this check. Such a queue
 // has no limits, so the check passes and the creation never has to be undone.
-Status State::make_room(Queue& queue, const Load& load) {
+Status State::make_room(Queue& queue, const MessageTotals& load) {
   const Settings& settings = queue.record.settings;
   const auto over = [](uint64_t now, uint64_t more, uint64_t max) {
     return max != 0 && now + more > max ? now + more - max : 0;
@@ -306,7 +306,7 @@ Status State::make_room(Queue& queue, const Load& load) {
     if (reader_of(queue).course_of(parts.id).state != MessageState::kInFlight) {
       oldest.push_back(parts.id);
       messages_over -= std::min<uint64_t>(messages_over, 1);
-      const uint64_t bytes = at.record().size() + parsed<Stored>(at.record()).spilled.bytes;
+      const uint64_t bytes = at.record().size() + parsed<MessageRecord>(at.record()).spilled.bytes;
       bytes_over -= std::min(bytes_over, bytes);
     }
   }
@@ -323,8 +323,8 @@ Status State::make_room(Queue& queue, const Load& load) {
   return Status::success();
 }
 
-Produced::Place State::add_message(Queue& queue, const Produce::Message& message,
-                                   const ApplyContext& context) {
+ProduceResult::ProducedId State::add_message(Queue& queue, const Produce::Message& message,
+                                             const ApplyContext& context) {
   const Stamp at = context.at;
   const Settings& settings = queue.record.settings;
   if (const MessageId before = known(queue, message.dedup, context); !before.none()) {
@@ -332,11 +332,11 @@ Produced::Place State::add_message(Queue& queue, const Produce::Message& message
   }
   const Duration ttl = message.ttl != Duration() ? message.ttl : settings.ttl;
   const std::string headers = encode_headers(message.headers);
-  Stored stored{.priority = message.priority, .produced_at = at, .key = message.key};
+  MessageRecord stored{.priority = message.priority, .produced_at = at, .key = message.key};
   stored.expires_at = ttl == Duration() ? Stamp::never() : at + ttl;
   stored.headers = headers;
   stored.body = message.body;
-  Course course;
+  DeliveryState course;
   if (message.delay != Duration()) {
     course = {.state = MessageState::kDelayed, .until = at + message.delay};
   }
@@ -370,20 +370,20 @@ void State::remember(const Queue& queue, std::string_view id, const DedupRecord&
 
 Answer State::run(const Consume& command, const ApplyContext& context) {
   Queue* const queue = find(command.queue);
-  Delivered delivered;
+  ConsumeResult delivered;
   if (queue == nullptr || queue->record.settings.is_paused) {
     return delivered;
   }
   const Duration lease = command.lease != Duration() ? command.lease : queue->record.settings.lease;
   delivered.queue = queue->record.number;
   delivered.lease_end = context.at + lease;
-  std::vector<std::pair<MessageId, Course>> taken;
+  std::vector<std::pair<MessageId, DeliveryState>> taken;
   size_t bytes = 0;
   size_t expired = 0;
   while (taken.size() < command.limit && !queue->turns.empty() &&
          expired < limits::kExpireItemsMax) {
     const MessageId id = queue->turns.first().id;
-    const Stored message = reader_of(*queue).message_of(id);
+    const MessageRecord message = reader_of(*queue).message_of(id);
     // The periodic removal of expired messages may be late, so check the TTL before delivery.
     if (message.expires_at <= context.at) {
       ++expired;
@@ -394,7 +394,7 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
     if (!taken.empty() && bytes > limits::kScanBytesMax) {
       break;
     }
-    const Course before = reader_of(*queue).course_of(id);
+    const DeliveryState before = reader_of(*queue).course_of(id);
     ++queue->counts().delivered;
     if (before.deliveries != 0) {
       ++queue->counts().redelivered;
@@ -403,10 +403,10 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
     // from the old cluster cannot match a new delivery.
     queue->record.last_delivery =
         std::max(queue->record.last_delivery, DeliveryNumber(context.token_floor));
-    const Course course = {.state = MessageState::kInFlight,
-                           .deliveries = before.deliveries + 1,
-                           .delivery = ++queue->record.last_delivery,
-                           .until = delivered.lease_end};
+    const DeliveryState course = {.state = MessageState::kInFlight,
+                                  .deliveries = before.deliveries + 1,
+                                  .delivery = ++queue->record.last_delivery,
+                                  .until = delivered.lease_end};
     change(*queue, id, message, before, course);
     taken.emplace_back(id, course);
   }
@@ -427,9 +427,9 @@ template <class Action>
 Answer State::settle_all(std::string_view name, const std::vector<Receipt>& receipts,
                          Action action) {
   Queue* const queue = find(name);
-  Settled settled;
+  SettleResult settled;
   for (const Receipt& receipt : receipts) {
-    if (const std::optional<Course> course = course_by(queue, receipt)) {
+    if (const std::optional<DeliveryState> course = course_by(queue, receipt)) {
       ++settled.done;
       action(*queue, receipt.message, *course);
     } else {
@@ -445,26 +445,27 @@ Answer State::settle_all(std::string_view name, const std::vector<Receipt>& rece
 
 Answer State::run(const Ack& command, const ApplyContext&) {
   return settle_all(command.queue, command.receipts,
-                    [this](Queue& queue, MessageId id, const Course& course) {
+                    [this](Queue& queue, MessageId id, const DeliveryState& course) {
                       ++queue.counts().acknowledged;
                       remove(queue, id, course);
                     });
 }
 
 Answer State::run(const Nack& command, const ApplyContext& context) {
-  return settle_all(command.queue, command.receipts,
-                    [&](Queue& queue, MessageId id, const Course& before) {
-                      Course course{.deliveries = before.deliveries - (command.unheard ? 1 : 0)};
-                      if (command.delay != Duration()) {
-                        course.state = MessageState::kDelayed;
-                        course.until = context.at + command.delay;
-                      }
-                      if (command.unheard) {
-                        change(queue, id, course);
-                      } else {
-                        give_back(queue, id, course, context.at);
-                      }
-                    });
+  return settle_all(
+      command.queue, command.receipts,
+      [&](Queue& queue, MessageId id, const DeliveryState& before) {
+        DeliveryState course{.deliveries = before.deliveries - (command.unheard ? 1 : 0)};
+        if (command.delay != Duration()) {
+          course.state = MessageState::kDelayed;
+          course.until = context.at + command.delay;
+        }
+        if (command.unheard) {
+          change(queue, id, course);
+        } else {
+          give_back(queue, id, course, context.at);
+        }
+      });
 }
 
 Answer State::run(const Extend& command, const ApplyContext& context) {
@@ -473,14 +474,15 @@ Answer State::run(const Extend& command, const ApplyContext& context) {
                              ? command.lease
                              : found->record.settings.lease;
   const Stamp end = context.at + lease;
-  Answer answer =
-      settle_all(command.queue, command.receipts, [&](Queue& queue, MessageId id, Course course) {
-        // An expired lease can still be extended, unless the message has been delivered again.
-        course.state = MessageState::kInFlight;
-        course.until = end;
-        change(queue, id, course);
-      });
-  if (Settled* const settled = std::get_if<Settled>(&answer)) {
+  Answer answer = settle_all(command.queue, command.receipts,
+                             [&](Queue& queue, MessageId id, DeliveryState course) {
+                               // An expired lease can still be extended, unless the message has
+                               // been delivered again.
+                               course.state = MessageState::kInFlight;
+                               course.until = end;
+                               change(queue, id, course);
+                             });
+  if (SettleResult* const settled = std::get_if<SettleResult>(&answer)) {
     settled->lease_end = end;
   }
   return answer;
@@ -529,14 +531,14 @@ Answer State::run(const Purge& command, const ApplyContext&) {
   if (queue == nullptr) {
     return no_such_queue();
   }
-  Moved moved{.through = command.through};
+  MoveResult moved{.through = command.through};
   const bool is_dead = command.dead;
   for (const MessageId id :
        first_of(*queue, is_dead ? Kind::kDead : Kind::kMessage, moved.through, moved.more)) {
     ++moved.count;
     if (is_dead) {
-      Course course;
-      Stored message;
+      DeliveryState course;
+      MessageRecord message;
       const std::string record = take_out_dead(*queue, id);
       (void)parse_dead(record, course, message);
       remove_body(message.spilled);
@@ -554,20 +556,20 @@ Answer State::run(const Redrive& command, const ApplyContext& context) {
   if (queue == nullptr) {
     return no_such_queue();
   }
-  Moved moved{.through = command.through};
+  MoveResult moved{.through = command.through};
   size_t bytes = 0;  // limited, because reading bodies from disk stalls every replica
   for (const MessageId id : first_of(*queue, Kind::kDead, moved.through, moved.more)) {
     if (bytes >= limits::kScanBytesMax) {
       moved.more = true;
       break;
     }
-    Course course;
-    Stored message;
+    DeliveryState course;
+    MessageRecord message;
     const std::string record = take_out_dead(*queue, id);
     (void)parse_dead(record, course, message);
     bytes += message.body_bytes();
     reader_of(*queue).fetch(message);
-    const Spilled before = std::exchange(message.spilled, {});
+    const SpillHandle before = std::exchange(message.spilled, {});
     message.produced_at = context.at;
     message.expires_at = Stamp::never();  // a redriven message has no TTL
     (void)add(*queue, message, {});
@@ -581,7 +583,7 @@ Answer State::run(const Redrive& command, const ApplyContext& context) {
 Answer State::run(const RunDue& command, const ApplyContext& context) {
   const Stamp through = std::min(command.through, context.at);
   const uint64_t max = bounded(command.limit, limits::kExpireItemsMax);
-  Ran ran;
+  RunDueResult ran;
   for (; ran.count < max && due_.next() <= through; ++ran.count) {
     run_first_due(context);
   }
@@ -596,7 +598,7 @@ std::string State::due_command(Stamp now) const {
 
 // ---- single messages ----------------------------------------------------------------------------
 
-void State::store_body(Stored& message) {
+void State::store_body(MessageRecord& message) {
   if (message.body.size() > kInlineBytesMax) {
     const std::string bytes = encode_spilled(message);
     message.spilled = spill_.place(bytes, spill_end_);
@@ -607,14 +609,14 @@ void State::store_body(Stored& message) {
   }
 }
 
-void State::remove_body(const Spilled& body) {
+void State::remove_body(const SpillHandle& body) {
   if (!body.none()) {
     spilled_bytes_ -= body.bytes;
     spill_.remove(body);
   }
 }
 
-MessageId State::add(Queue& queue, Stored message, const Course& course) {
+MessageId State::add(Queue& queue, MessageRecord message, const DeliveryState& course) {
   const MessageId id = queue.record.take_number();
   stand_in_line(queue, id, message.key);
   enter(queue, id, message, course);
@@ -631,7 +633,8 @@ MessageId State::add(Queue& queue, Stored message, const Course& course) {
 
 // enter() adds a message to the queue's counts and indexes, and leave() removes it. Neither writes
 // to the table, so views into the table stay valid.
-void State::enter(Queue& queue, MessageId id, const Stored& message, const Course& course) {
+void State::enter(Queue& queue, MessageId id, const MessageRecord& message,
+                  const DeliveryState& course) {
   const QueueNumber number = queue.record.number;
   if (course.state == MessageState::kWaiting) {
     ++queue.counts().waiting;
@@ -650,7 +653,8 @@ void State::enter(Queue& queue, MessageId id, const Stored& message, const Cours
   }
 }
 
-void State::leave(Queue& queue, MessageId id, const Stored& message, const Course& course) {
+void State::leave(Queue& queue, MessageId id, const MessageRecord& message,
+                  const DeliveryState& course) {
   const QueueNumber number = queue.record.number;
   if (course.state == MessageState::kWaiting) {
     --queue.counts().waiting;
@@ -664,7 +668,7 @@ void State::leave(Queue& queue, MessageId id, const Stored& message, const Cours
   }
 }
 
-void State::take_turn(Queue& queue, MessageId id, const Stored& message) {
+void State::take_turn(Queue& queue, MessageId id, const MessageRecord& message) {
   if (queue.turns.empty()) {
     ++wake_count_;
   }
@@ -699,12 +703,12 @@ void State::leave_line(Queue& queue, MessageId id, std::string_view key) {
   }
 }
 
-void State::change(Queue& queue, MessageId id, const Course& course) {
+void State::change(Queue& queue, MessageId id, const DeliveryState& course) {
   change(queue, id, reader_of(queue).message_of(id), reader_of(queue).course_of(id), course);
 }
 
-void State::change(Queue& queue, MessageId id, const Stored& message, const Course& before,
-                   const Course& course) {
+void State::change(Queue& queue, MessageId id, const MessageRecord& message,
+                   const DeliveryState& before, const DeliveryState& course) {
   leave(queue, id, message, before);
   enter(queue, id, message, course);
   const std::string key = key_of(Kind::kCourse, queue.record.number, id);
@@ -715,10 +719,10 @@ void State::change(Queue& queue, MessageId id, const Stored& message, const Cour
   }
 }
 
-Spilled State::take_out(Queue& queue, MessageId id, const Course& course) {
+SpillHandle State::take_out(Queue& queue, MessageId id, const DeliveryState& course) {
   const std::string key = key_of(Kind::kMessage, queue.record.number, id);
   const std::string_view record = *table_.find(key);
-  const Stored message = parsed<Stored>(record);
+  const MessageRecord message = parsed<MessageRecord>(record);
   const size_t bytes = record.size() + message.spilled.bytes;
   leave(queue, id, message, course);
   leave_line(queue, id, message.key);
@@ -734,8 +738,8 @@ Spilled State::take_out(Queue& queue, MessageId id, const Course& course) {
 std::string State::take_out_dead(Queue& queue, MessageId id) {
   const std::string key = key_of(Kind::kDead, queue.record.number, id);
   std::string record(*table_.find(key));
-  Course course;
-  Stored message;
+  DeliveryState course;
+  MessageRecord message;
   const bool is_whole = parse_dead(record, course, message);
   ASSERT(is_whole);
   queue.counts().bytes -= record.size() + message.spilled.bytes;
@@ -749,7 +753,7 @@ std::string State::take_out_dead(Queue& queue, MessageId id) {
 void State::bury(Queue& queue, MessageId id, Stamp at) {
   const std::string message(*table_.find(key_of(Kind::kMessage, queue.record.number, id)));
   const std::string death = encode_death(reader_of(queue).course_of(id), at);
-  const Spilled body = take_out(queue, id, reader_of(queue).course_of(id));
+  const SpillHandle body = take_out(queue, id, reader_of(queue).course_of(id));
   ++queue.counts().died;
   if (MUTANT(queue_forgets_the_dead)) {
     return remove_body(body);
@@ -761,7 +765,7 @@ void State::bury(Queue& queue, MessageId id, Stamp at) {
 
 // Returns a message to the queue with the delivery state `course`, or moves it to the dead messages
 // if it has reached the delivery limit.
-void State::give_back(Queue& queue, MessageId id, const Course& course, Stamp at) {
+void State::give_back(Queue& queue, MessageId id, const DeliveryState& course, Stamp at) {
   const uint64_t max = queue.record.settings.deliveries_max;
   change(queue, id, course);
   if (max != 0 && course.deliveries >= max) {
@@ -798,7 +802,7 @@ void State::run_first_due(const ApplyContext& context) {
   }
   // The message's delay or lease has ended. Keep its delivery number, so that the last consumer's
   // receipt stays valid until the message is delivered again.
-  Course course = reader_of(queue).course_of(parts.id);
+  DeliveryState course = reader_of(queue).course_of(parts.id);
   const bool was_in_flight = course.state == MessageState::kInFlight;
   course.state = MessageState::kWaiting;
   course.until = Stamp();
@@ -810,9 +814,10 @@ void State::run_first_due(const ApplyContext& context) {
 }
 
 // Returns the delivery state of the message, or nothing if the receipt is stale.
-std::optional<Course> State::course_by(const Queue* queue, const Receipt& receipt) const {
+std::optional<DeliveryState> State::course_by(const Queue* queue, const Receipt& receipt) const {
   const bool is_here = queue != nullptr && receipt.queue == queue->record.number;
-  const Course course = is_here ? reader_of(*queue).course_of(receipt.message) : Course();
+  const DeliveryState course =
+      is_here ? reader_of(*queue).course_of(receipt.message) : DeliveryState();
   const bool is_good = !course.delivery.none() &&
                        (course.delivery == receipt.delivery || MUTANT(queue_takes_stale_receipts));
   return is_good ? std::optional(course) : std::nullopt;
@@ -843,8 +848,8 @@ Status State::check_mark(const Queue* queue, const Fenced& command) const {
 Status State::pass_fence(const Queue& queue, const Fence& fence, Stamp at) {
   const std::string key = key_of(Kind::kMark, queue.record.number, mark_name(fence));
   const auto record = table_.find(key);
-  const FenceMark before = record.has_value() ? mark_of(*record) : FenceMark{};
-  const Result<FenceMark> after = pass(fence, before, at);
+  const FenceWatermark before = record.has_value() ? mark_of(*record) : FenceWatermark{};
+  const Result<FenceWatermark> after = pass(fence, before, at);
   RETURN_IF_ERROR(after);
   if (*after != before) {
     if (record.has_value()) {
@@ -858,9 +863,9 @@ Status State::pass_fence(const Queue& queue, const Fence& fence, Stamp at) {
 
 // A producer may number its messages, so that the queue can drop those that it sends again. Returns
 // the last sequence number that a producer has sent, and when that record expires.
-FenceMark State::mark_of_writer(const Queue& queue, std::string_view writer, Stamp at) const {
+FenceWatermark State::mark_of_writer(const Queue& queue, std::string_view writer, Stamp at) const {
   const auto record = table_.find(key_of(Kind::kWriter, queue.record.number, writer));
-  FenceMark mark = record.has_value() ? mark_of(*record) : FenceMark();
+  FenceWatermark mark = record.has_value() ? mark_of(*record) : FenceWatermark();
   if (mark.end <= at) {
     mark.greatest = Token();
   }
@@ -874,7 +879,7 @@ Answer State::run(const Append& command, const ApplyContext& context) {
       found == nullptr ? 0 : mark_of_writer(*found, command.writer, context.at).greatest.value();
   const uint64_t known =
       last < command.first ? 0 : std::min<uint64_t>(last - command.first + 1, count);
-  Produced all{std::vector<Produced::Place>(known)};
+  ProduceResult all{std::vector<ProduceResult::ProducedId>(known)};
   if (known == count) {
     return all;
   }
@@ -883,13 +888,13 @@ Answer State::run(const Append& command, const ApplyContext& context) {
     rest.messages.push_back({.body = command.bodies[at]});
   }
   Answer answer = run(rest, context);
-  if (const auto* const produced = std::get_if<Produced>(&answer)) {
+  if (const auto* const produced = std::get_if<ProduceResult>(&answer)) {
     const Queue& queue = *find(command.queue);
     const std::string key = key_of(Kind::kWriter, queue.record.number, command.writer);
     if (const Stamp end = mark_of_writer(queue, command.writer, context.at).end; end != Stamp()) {
       due_.remove(end, key);
     }
-    const FenceMark after{Token(command.first + count - 1), context.at + kFenceKept};
+    const FenceWatermark after{Token(command.first + count - 1), context.at + kFenceKept};
     due_.add(after.end, key);
     table_.put(key, encode_mark(after));
     all.messages.insert(all.messages.end(), produced->messages.begin(), produced->messages.end());
@@ -966,7 +971,7 @@ Answer State::answer(const Partitions& query) const {
   if (queue == nullptr) {
     return no_such_queue();
   }
-  return Places{{{.partition = queue->record.partition, .counts = queue->counts()}}};
+  return PartitionList{{{.partition = queue->record.partition, .counts = queue->counts()}}};
 }
 
 Answer State::answer(const Stats&) const {
@@ -982,7 +987,7 @@ Answer State::answer(const Stats&) const {
 
 // ---- backup and restore -------------------------------------------------------------------------
 
-Answer State::answer(const Copy& query) const {
+Answer State::answer(const Export& query) const {
   const Queue* const queue = find_staying(query.queue);
   if (queue == nullptr) {
     return no_such_queue();
@@ -1010,7 +1015,7 @@ Answer State::run(const Restore& command, const ApplyContext& context) {
     queue->record.last_message = std::max(queue->record.last_message, command.through);
   }
   touch(*queue);
-  return Moved{.count = command.messages.size()};
+  return MoveResult{.count = command.messages.size()};
 }
 
 void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
@@ -1022,13 +1027,13 @@ void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
     queue.record.last_message = message.number - partitions;
   }
   const std::string headers = encode_headers(message.headers);
-  Stored stored{.priority = message.priority,
-                .produced_at = std::max(at - message.age, Stamp()),
-                .key = message.key};
+  MessageRecord stored{.priority = message.priority,
+                       .produced_at = std::max(at - message.age, Stamp()),
+                       .key = message.key};
   stored.expires_at = message.ttl == Duration() ? Stamp::never() : at + message.ttl;
   stored.headers = headers;
   stored.body = message.body;
-  Course course{.deliveries = message.deliveries};
+  DeliveryState course{.deliveries = message.deliveries};
   if (message.dead_for.has_value()) {
     store_body(stored);
     const std::string record = encode_death(course, at - *message.dead_for) + encode_head(stored);
@@ -1080,7 +1085,7 @@ Status State::restore_entry(const SnapshotParser::Entry& entry) {
   if (!spill_.is_place(body, spill_end_) || crc32c(bytes) != body.checksum) {
     return Status(Code::kCorrupted, "the body of a message does not match its record");
   }
-  spill_.put(body, bytes, Spill::When::kRestoring);
+  spill_.put(body, bytes, Spill::SpillTiming::kRestoring);
   spilled_bytes_ += body.bytes;
   return Status::success();
 }
@@ -1121,7 +1126,7 @@ bool State::on_restored(std::string_view key, std::string_view record) {
     }
     case Kind::kMark:
     case Kind::kWriter: {
-      FenceMark mark;
+      FenceWatermark mark;
       const bool is_whole = parse_mark(record, mark) && mark.end != Stamp::never();
       due_.add(is_whole ? mark.end : Stamp(), key);
       return is_whole;
@@ -1155,8 +1160,8 @@ bool State::restore_message(const KeyParts& parts, std::string_view record) {
     return false;
   }
   Queue& queue = *found->second;
-  Stored message;
-  Course course;
+  MessageRecord message;
+  DeliveryState course;
   if (parts.kind == Kind::kCourse) {
     if (!table_.find(key_of(Kind::kMessage, parts.queue, parts.id)) || !parse(record, course)) {
       return false;
@@ -1234,7 +1239,7 @@ void State::check_invariants() const {
 void State::check_queue(const Queue& queue) const {
   ASSERT(numbers_.at(queue.record.number) == &queue && queue.record.number <= last_number_);
   ASSERT(table_.find(queue_key(queue.name)) == encoded(queue.record));
-  TurnSet turns;
+  ReadySet turns;
   std::map<std::string_view, MessageId> firsts;
   uint64_t in_lines = 0;
   uint64_t living = 0;
@@ -1243,8 +1248,8 @@ void State::check_queue(const Queue& queue) const {
        at.next(), ++living) {
     KeyParts parts;
     (void)parse_key(at.key(), parts);
-    const Stored message = parsed<Stored>(at.record());
-    const Course course = reader_of(queue).course_of(parts.id);
+    const MessageRecord message = parsed<MessageRecord>(at.record());
+    const DeliveryState course = reader_of(queue).course_of(parts.id);
     const bool is_first = message.key.empty() || firsts.emplace(message.key, parts.id).second;
     if (!message.key.empty()) {
       ++in_lines;

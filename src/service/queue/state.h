@@ -51,7 +51,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   // Routes each request for a partitioned queue to the right Raft groups (see verb/call.h).
   template <class Api>
   using Spread = queue::Spread<Api>;
-  using Misplaced = Repartitioned;
+  using Misplaced = PartitionMismatch;
   using Stats = queue::Stats;
 
   struct Options {
@@ -124,7 +124,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer answer(const List& query) const;
   Answer answer(const Peek& query) const;
   Answer answer(const Stats& query) const;
-  Answer answer(const Copy& query) const;
+  Answer answer(const Export& query) const;
   Answer answer(const Partitions& query) const;
 
   // Returns null if there is no such queue.
@@ -140,50 +140,51 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] QueueReader reader_of(const Queue& queue) const { return {table_, spill_, queue}; }
 
   // The life cycle of a single message.
-  [[nodiscard]] MessageId add(Queue& queue, Stored message, const Course& course);
-  void enter(Queue& queue, MessageId id, const Stored& message, const Course& course);
-  void leave(Queue& queue, MessageId id, const Stored& message, const Course& course);
-  void take_turn(Queue& queue, MessageId id, const Stored& message);
+  [[nodiscard]] MessageId add(Queue& queue, MessageRecord message, const DeliveryState& course);
+  void enter(Queue& queue, MessageId id, const MessageRecord& message, const DeliveryState& course);
+  void leave(Queue& queue, MessageId id, const MessageRecord& message, const DeliveryState& course);
+  void take_turn(Queue& queue, MessageId id, const MessageRecord& message);
   void stand_in_line(Queue& queue, MessageId id, std::string_view key);
   void leave_line(Queue& queue, MessageId id, std::string_view key);
-  void change(Queue& queue, MessageId id, const Course& course);
+  void change(Queue& queue, MessageId id, const DeliveryState& course);
   // Changes the delivery state of a message from `before` to `course`.
   // REQUIRES: `message` and `before` are what the table currently stores for `id`.
-  void change(Queue& queue, MessageId id, const Stored& message, const Course& before,
-              const Course& course);
+  void change(Queue& queue, MessageId id, const MessageRecord& message, const DeliveryState& before,
+              const DeliveryState& course);
   void remove(Queue& queue, MessageId id) { remove(queue, id, reader_of(queue).course_of(id)); }
-  void remove(Queue& queue, MessageId id, const Course& course) {
+  void remove(Queue& queue, MessageId id, const DeliveryState& course) {
     remove_body(take_out(queue, id, course));
   }
   // Removes the message from the table. A long body, which is stored separately in spill_, is kept,
   // and its location is returned.
-  Spilled take_out(Queue& queue, MessageId id, const Course& course);
+  SpillHandle take_out(Queue& queue, MessageId id, const DeliveryState& course);
   // Removes a dead-lettered message from the table and returns its record.
   [[nodiscard]] std::string take_out_dead(Queue& queue, MessageId id);
   // Moves a long body to spill_, the storage outside the table, and records its location in the
   // message.
-  void store_body(Stored& message);
-  void remove_body(const Spilled& body);
+  void store_body(MessageRecord& message);
+  void remove_body(const SpillHandle& body);
   [[nodiscard]] Status check_room(size_t bytes) const;
   void bury(Queue& queue, MessageId id, Stamp at);
-  void give_back(Queue& queue, MessageId id, const Course& course, Stamp at);
+  void give_back(Queue& queue, MessageId id, const DeliveryState& course, Stamp at);
   void run_first_due(const ApplyContext& context);
 
-  struct Load {
+  struct MessageTotals {
     uint64_t messages = 0;
     uint64_t bytes = 0;
   };
-  [[nodiscard]] Load load_of(const Queue* queue, const Produce& produce,
-                             const ApplyContext& context) const;
-  [[nodiscard]] Status make_room(Queue& queue, const Load& load);
-  [[nodiscard]] Produced::Place add_message(Queue& queue, const Produce::Message& message,
-                                            const ApplyContext& context);
+  [[nodiscard]] MessageTotals load_of(const Queue* queue, const Produce& produce,
+                                      const ApplyContext& context) const;
+  [[nodiscard]] Status make_room(Queue& queue, const MessageTotals& load);
+  [[nodiscard]] ProduceResult::ProducedId add_message(Queue& queue, const Produce::Message& message,
+                                                      const ApplyContext& context);
   [[nodiscard]] MessageId known(const Queue& queue, std::string_view id,
                                 const ApplyContext& context) const;
   void remember(const Queue& queue, std::string_view id, const DedupRecord& dedup);
-  [[nodiscard]] FenceMark mark_of_writer(const Queue& queue, std::string_view writer,
-                                         Stamp at) const;
-  [[nodiscard]] std::optional<Course> course_by(const Queue* queue, const Receipt& receipt) const;
+  [[nodiscard]] FenceWatermark mark_of_writer(const Queue& queue, std::string_view writer,
+                                              Stamp at) const;
+  [[nodiscard]] std::optional<DeliveryState> course_by(const Queue* queue,
+                                                       const Receipt& receipt) const;
   [[nodiscard]] Status check_mark(const Queue* queue, const Fenced& command) const;
   [[nodiscard]] Status pass_fence(const Queue& queue, const Fence& fence, Stamp at);
   // Adds a message from a backup.
@@ -209,7 +210,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   uint64_t spilled_bytes_ = 0;    // total size of the bodies in spill_; derived from the table
   // The timers for delays, leases and expiry, each with the key of its record in table_. This and
   // the members below are rebuilt from the table.
-  Due due_;
+  DeadlineQueue due_;
   Queues queues_;
   std::map<QueueNumber, Queue*> numbers_;
   QueueNumber last_number_ = {};  // stored in the table

@@ -26,7 +26,7 @@ std::string seconds(Duration duration) {
 class QueueScript final : public MachineScript<State> {
   std::string run_verb(const Line& line) override {
     if (line.verb == "due") {
-      return run_due<Ran>();
+      return run_due<RunDueResult>();
     }
     if (line.verb == "ready") {
       std::string said;
@@ -168,10 +168,12 @@ class QueueScript final : public MachineScript<State> {
   }
 
   static std::string show(const Status& status) { return status.to_string(); }
-  static std::string show(const Configured& answer) { return answer.created ? "made" : "changed"; }
-  static std::string show(const Produced& answer) {
+  static std::string show(const ConfigureResult& answer) {
+    return answer.created ? "made" : "changed";
+  }
+  static std::string show(const ProduceResult& answer) {
     std::string said = "sent";
-    for (const Produced::Place& place : answer.messages) {
+    for (const ProduceResult::ProducedId& place : answer.messages) {
       said += " " + text(place.id.value()) + (place.is_new ? "" : " (known)");
     }
     return said;
@@ -186,7 +188,7 @@ class QueueScript final : public MachineScript<State> {
     said += message.deliveries < 2 ? "" : ", delivered " + text(message.deliveries) + " times";
     return said;
   }
-  std::string show(const Delivered& answer) {
+  std::string show(const ConsumeResult& answer) {
     if (answer.messages.empty()) {
       return "nothing";
     }
@@ -196,7 +198,7 @@ class QueueScript final : public MachineScript<State> {
     }
     return said;
   }
-  std::string show(const Settled& answer) {
+  std::string show(const SettleResult& answer) {
     std::string said = text(answer.done) + " done";
     said += answer.lease_end == Stamp() ? "" : ", for " + seconds(answer.lease_end - now());
     for (const Receipt& receipt : answer.stale) {
@@ -204,12 +206,12 @@ class QueueScript final : public MachineScript<State> {
     }
     return said;
   }
-  static std::string show(const Moved& answer) {
+  static std::string show(const MoveResult& answer) {
     return text(answer.count) + " moved" +
            (answer.more ? ", more through " + text(answer.through.value()) : "");
   }
-  static std::string show(const Dropped&) { return "gone"; }
-  static std::string show(const Ran& answer) { return text(answer.count); }
+  static std::string show(const DropResult&) { return "gone"; }
+  static std::string show(const RunDueResult& answer) { return text(answer.count); }
   static std::string show(const Counts& counts) {
     std::string said;
     const auto show_one = [&](std::string_view name, uint64_t number, const Rule&) {
@@ -243,11 +245,13 @@ class QueueScript final : public MachineScript<State> {
     }
     return said + (answer.more ? "more" : "end");
   }
-  static std::string show(const Copied& answer) { return text(answer.messages.size()) + " copied"; }
-  static std::string show(const Repartitioned& answer) {
+  static std::string show(const ExportPage& answer) {
+    return text(answer.messages.size()) + " copied";
+  }
+  static std::string show(const PartitionMismatch& answer) {
     return "it has " + text(answer.partitions) + " partitions";
   }
-  static std::string show(const Places& answer) {
+  static std::string show(const PartitionList& answer) {
     return "partition " + text(answer.partitions.front().partition);
   }
   static std::string show(const Usage& answer) {
@@ -286,7 +290,7 @@ TEST(queue_state, a_large_queue_is_purged_incrementally) {
   size_t steps = 0;
   size_t count = 0;
   for (bool more = true; more; ++steps) {
-    const Moved moved = std::get<Moved>(state.apply(purge, context));
+    const MoveResult moved = std::get<MoveResult>(state.apply(purge, context));
     (void)state.apply(Produce{"q", {{.body = "new"}}}, context);
     purge.through = moved.through;
     count += moved.count;
@@ -307,13 +311,13 @@ TEST(queue_state, large_dead_letters_are_redriven_incrementally) {
   (void)state.apply(Configure{.queue = "q", .deliveries_max = 1}, context);
   for (size_t message = 0; message < kMessages; ++message) {
     (void)state.apply(Produce{"q", {{.body = body}}}, context);
-    const auto taken = std::get<Delivered>(state.apply(Consume{.queue = "q"}, context));
+    const auto taken = std::get<ConsumeResult>(state.apply(Consume{.queue = "q"}, context));
     (void)state.apply(Nack{"q", {taken.receipt_of(taken.messages.front())}}, context);
   }
   Redrive redrive{.queue = "q"};
   std::vector<uint64_t> counts;
   for (bool more = true; more;) {
-    const Moved moved = std::get<Moved>(state.apply(redrive, context));
+    const MoveResult moved = std::get<MoveResult>(state.apply(redrive, context));
     redrive.through = moved.through;
     counts.push_back(moved.count);
     more = moved.more;
@@ -344,7 +348,7 @@ TEST(queue_state, a_full_queue_can_be_drained_under_a_fence_but_stores_a_bounded
   while (code_of(Produce{"q", {{.body = "x"}}}) == Code::kOk) {
   }
   ASSERT_EQ(code_of(fenced("consumer", 5, Consume{.queue = "q"})), Code::kOk);
-  const auto taken = std::get<Delivered>(state.apply(Consume{.queue = "q"}, context));
+  const auto taken = std::get<ConsumeResult>(state.apply(Consume{.queue = "q"}, context));
   const Ack ack{"q", {taken.receipt_of(taken.messages.front())}};
 
   fence_off_all();

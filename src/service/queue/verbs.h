@@ -20,6 +20,6 @@ namespace quorate::service::queue {
 using Command = std::variant<Configure, Produce, Consume, Ack, Nack, Extend, Purge, Redrive, Drop,
                              Fenced, RunDue, Restore, Partitioned, Append>;
 
-using Query = std::variant<Info, List, Peek, Stats, Copy, Partitions>;
+using Query = std::variant<Info, List, Peek, Stats, Export, Partitions>;
 
 }  // namespace quorate::service::queue

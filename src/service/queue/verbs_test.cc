@@ -23,7 +23,7 @@ const Receipt kReceipt{QueueNumber(3), MessageId(300), DeliveryNumber(42)};
 const Fence kFence{DomainId(1), "leader", Token(7)};
 constexpr Duration kSecond = Duration::seconds(1);
 
-std::vector<Golden<Command>> commands() {
+std::vector<GoldenEncoding<Command>> commands() {
   return {
       {Configure{.queue = "q"}, "000171000000000000000000"},
       {Configure{"q", kSecond, 3, kSecond, kSecond, 5, 6, true, false, 4},
@@ -74,12 +74,12 @@ std::vector<Golden<Command>> commands() {
   };
 }
 
-std::vector<Golden<Query>> queries() {
+std::vector<GoldenEncoding<Query>> queries() {
   return {{Info{"q"}, "000171"},
           {List{"p", "q", 4}, "010170017104"},
           {Peek{"q", true, MessageId(3), 5}, "020171010305"},
           {Stats{}, "03"},
-          {Copy{"q", MessageId(1), "id", MessageId(2)}, "040171010269640200"},
+          {Export{"q", MessageId(1), "id", MessageId(2)}, "040171010269640200"},
           {Partitions{"q"}, "050171"}};
 }
 
@@ -92,27 +92,27 @@ std::vector<Answer> answers() {
       Duration::seconds(1), 2, Duration::seconds(3), Duration::seconds(4), 5, 6, true, true, 7};
   const Counts counts{1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12};
   return {Status(Code::kLeaseLost, "the receipt is stale"),
-          Configured{true},
-          Produced{{{MessageId(1), true}, {MessageId(300), false}}},
-          Delivered{QueueNumber(2), at, {message}},
-          Settled{2, at, {kReceipt}},
-          Moved{3, true, MessageId(9)},
-          Dropped{},
-          Ran{4},
+          ConfigureResult{true},
+          ProduceResult{{{MessageId(1), true}, {MessageId(300), false}}},
+          ConsumeResult{QueueNumber(2), at, {message}},
+          SettleResult{2, at, {kReceipt}},
+          MoveResult{3, true, MessageId(9)},
+          DropResult{},
+          RunDueResult{4},
           QueueDetails{QueueNumber(2), settings, counts, at},
           QueuePage{{{"q", true, counts}}, true},
           MessagePage{{message}, true},
           Usage{2, counts},
-          Copied{{{message, at}}, {{"id", MessageId(3), at}}, MessageId(4), true},
-          Repartitioned{"q", 3},
-          Places{{{1, GroupId(2), NodeId(3), counts}}}};
+          ExportPage{{{message, at}}, {{"id", MessageId(3), at}}, MessageId(4), true},
+          PartitionMismatch{"q", 3},
+          PartitionList{{{1, GroupId(2), NodeId(3), counts}}}};
 }
 
 TEST(queue_verbs, the_encoding_of_commands_is_stable) { expect_golden(commands()); }
 TEST(queue_verbs, the_encoding_of_queries_is_stable) { expect_golden(queries()); }
 
 TEST(queue_verbs, records_of_all_releases_are_read) {
-  expect_record<Course>({"0302030400000000000000"});
+  expect_record<DeliveryState>({"0302030400000000000000"});
   expect_record<QueueRecord>({"01020304050607080901010c0d0e0f1011121314151617181901"});
   expect_record<DedupRecord>({"01020000000000000003"});
 }
@@ -124,7 +124,7 @@ TEST(queue_verbs, every_field_is_encoded) {
 
 TEST(queue_verbs, responses_round_trip_and_truncation_is_detected) {
   expect_answers_to_come_back(answers());
-  EXPECT_EQ(hex(answer_bytes(Answer(Produced{{{MessageId(5), true}}}))), "0002010501");
+  EXPECT_EQ(hex(answer_bytes(Answer(ProduceResult{{{MessageId(5), true}}}))), "0002010501");
 }
 
 TEST(queue_verbs, a_receipt_round_trips_through_text) {
@@ -140,7 +140,7 @@ TEST(queue_verbs, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(1));
   State state;
   uint64_t applied = 0;
-  const std::vector<Golden<Command>> all = commands();
+  const std::vector<GoldenEncoding<Command>> all = commands();
   for (int round = 0; round < 50'000; ++round) {
     std::string bytes = noise(prng);
     if (prng.bernoulli(1, 2)) {
@@ -250,13 +250,13 @@ TEST(queue_verbs, queues_of_other_users_and_internal_commands_are_not_accessible
   for (const Command& command : kRows) {
     EXPECT_EQ(permitted(ada, command), Code::kPermissionDenied) << command.index();
   }
-  const Query kRefused[] = {Info{"b/q"}, Peek{.queue = "b/q"}, List{}, List{.prefix = "a"},
-                            Stats{},     Copy{.queue = "b/q"}};
+  const Query kRefused[] = {Info{"b/q"}, Peek{.queue = "b/q"},  List{}, List{.prefix = "a"},
+                            Stats{},     Export{.queue = "b/q"}};
   for (const Query& query : kRefused) {
     EXPECT_EQ(permitted(ada, query), Code::kPermissionDenied) << query.index();
   }
   const Query kAllowed[] = {Info{"a/q"}, Peek{.queue = "a/q"}, List{.prefix = "a/"},
-                            Copy{.queue = "a/q"}};
+                            Export{.queue = "a/q"}};
   for (const Query& query : kAllowed) {
     EXPECT_EQ(permitted(ada, query), Code::kOk) << query.index();
   }
@@ -288,7 +288,7 @@ TEST(queue_verbs, the_longest_texts_and_lists_fit_their_records) {
   EXPECT_EQ(run(Produce{name, {{.body = body, .key = name, .headers = headers, .dedup = name}}}),
             Code::kOk);
   const Answer taken = state.apply(Consume{.queue = name}, {Stamp::from_millis(1), Index(++index)});
-  const auto& delivered = std::get<Delivered>(taken);
+  const auto& delivered = std::get<ConsumeResult>(taken);
   ASSERT_EQ(delivered.messages.size(), 1u);
   const Receipt receipt = delivered.receipt_of(delivered.messages.front());
   EXPECT_EQ(run(Nack{name, {receipt}}), Code::kOk) << "it is dead then, with a record of its own";

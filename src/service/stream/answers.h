@@ -32,7 +32,7 @@ enum class JobState : uint8_t {
 [[nodiscard]] constexpr bool is_active(JobState state) { return state <= JobState::kRunning; }
 
 // How an attempt to run a job has ended.
-enum class Outcome : uint8_t {
+enum class AttemptOutcome : uint8_t {
   kFinished = 0,
   kBroken = 1,    // a transient error outside the job: retry
   kHopeless = 2,  // an error in the job itself: do not retry
@@ -47,7 +47,7 @@ template <>
 inline constexpr std::array<std::string_view, 5> kNamesOf<service::stream::JobState> = {
     "waiting", "running", "finished", "failed", "cancelled"};
 template <>
-inline constexpr std::array<std::string_view, 5> kNamesOf<service::stream::Outcome> = {
+inline constexpr std::array<std::string_view, 5> kNamesOf<service::stream::AttemptOutcome> = {
     "finished", "broken", "hopeless", "returned", "full"};
 }  // namespace quorate::verb
 
@@ -70,7 +70,7 @@ struct SourceRows {
 };
 
 // The metrics that a worker reports about a job with each checkpoint.
-struct Load {
+struct JobLoad {
   static constexpr Rule kLag = {.text = "Rows in the job's sources that have not been read yet.",
                                 .example = "0"};
   static constexpr Rule kBusy = {.max = 100,
@@ -125,12 +125,12 @@ struct Load {
     io("late", self.late, kLate);
     io("skipped", self.skipped, kSkipped);
   }
-  bool operator==(const Load&) const = default;
+  bool operator==(const JobLoad&) const = default;
 };
 
 // Returns true if a job cannot keep up with its sources: it is busy and still lags, or its sinks
 // apply backpressure.
-[[nodiscard]] constexpr bool is_slow(const Load& load) {
+[[nodiscard]] constexpr bool is_slow(const JobLoad& load) {
   return (load.busy >= 90 && load.lag > 0) || load.blocked >= 50;
 }
 
@@ -145,7 +145,7 @@ struct Progress {
   uint64_t rows = 0;             // rows read up to that checkpoint
   Stamp event_time = {};         // event time of the slowest source; zero if unknown
   uint64_t rows_per_second = 0;  // between the last two checkpoints
-  Load load = {};
+  JobLoad load = {};
   static void fields(auto& self, auto& io) {
     io("checkpoint", self.checkpoint);
     io("state_bytes", self.state_bytes);
@@ -153,14 +153,14 @@ struct Progress {
     io("rows", self.rows);
     io("event_time", self.event_time, kEventTime);
     io("rows_per_second", self.rows_per_second);
-    Load::fields(self.load, io);
+    JobLoad::fields(self.load, io);
   }
   bool operator==(const Progress&) const = default;
 };
 
 // The life-cycle state of a job: its current attempt, worker and failures. This struct is also the
 // storage format, so fields may only be appended.
-struct Course {
+struct JobStatus {
   JobState state = JobState::kWaiting;
   uint64_t attempt = 0;  // number of times the job was assigned to a worker
   Token token = {};      // fencing token of the running attempt
@@ -183,41 +183,41 @@ struct Course {
     io("ended_at", self.ended_at, kOmitted);
     io("resume_at", self.resume_at, kOmitted);
   }
-  bool operator==(const Course&) const = default;
+  bool operator==(const JobStatus&) const = default;
 };
 
-struct Submitted {
+struct SubmitResult {
   bool created = false;  // false if an identical job already existed
   static void fields(auto& self, auto& io) { io("created", self.created); }
-  bool operator==(const Submitted&) const = default;
+  bool operator==(const SubmitResult&) const = default;
 };
 
-struct Ended {
+struct EndResult {
   JobState state = JobState::kCancelled;
   static void fields(auto& self, auto& io) { io("state", self.state); }
-  bool operator==(const Ended&) const = default;
+  bool operator==(const EndResult&) const = default;
 };
 
-struct Removed {
+struct RemoveResult {
   static void fields(auto&, auto&) {}
   struct Shown {
     bool removed = true;
     static void fields(auto& self, auto& io) { io("removed", self.removed); }
   };
   [[nodiscard]] Shown shown() const { return {}; }
-  bool operator==(const Removed&) const = default;
+  bool operator==(const RemoveResult&) const = default;
 };
 
-struct Rescaled {
+struct RescaleResult {
   uint64_t parallel = 0;
   static void fields(auto& self, auto& io) { io("parallel", self.parallel); }
-  bool operator==(const Rescaled&) const = default;
+  bool operator==(const RescaleResult&) const = default;
 };
 
-struct Saved {
+struct SavepointResult {
   uint64_t savepoint = 0;
   static void fields(auto& self, auto& io) { io("savepoint", self.savepoint); }
-  bool operator==(const Saved&) const = default;
+  bool operator==(const SavepointResult&) const = default;
 };
 
 // A complete checkpoint of a job. A small state is stored inline in `state`. A large one is in a
@@ -264,29 +264,29 @@ struct Assignment {
   bool operator==(const Assignment&) const = default;
 };
 
-struct Taken {
+struct LeasedJobs {
   std::vector<Assignment> jobs = {};  // at most one
   static void fields(auto& self, auto& io) { io("jobs", self.jobs); }
-  bool operator==(const Taken&) const = default;
+  bool operator==(const LeasedJobs&) const = default;
 };
 
-struct Completed {
+struct CommitResult {
   // The state files that are still needed after this checkpoint. The worker may delete the others.
   std::vector<std::string_view> keep = {};
   static void fields(auto& self, auto& io) { io("keep", self.keep); }
-  bool operator==(const Completed&) const = default;
+  bool operator==(const CommitResult&) const = default;
 };
 
-struct Left {
+struct LeaveResult {
   uint64_t jobs = 0;
   static void fields(auto& self, auto& io) { io("jobs", self.jobs); }
-  bool operator==(const Left&) const = default;
+  bool operator==(const LeaveResult&) const = default;
 };
 
 // The response to a worker's heartbeat. It lists the jobs that are assigned to the worker. The
 // worker must stop any job that is not listed. If a listed job is not running there, the worker
-// must give up the assignment by sending End with the outcome kReturned.
-struct Beaten {
+// must give up the assignment by sending EndAttempt with the outcome kReturned.
+struct HeartbeatResult {
   struct Job {
     std::string_view name = {};
     Token token = {};
@@ -298,25 +298,25 @@ struct Beaten {
   };
   std::vector<Job> jobs = {};
   static void fields(auto& self, auto& io) { io("jobs", self.jobs); }
-  bool operator==(const Beaten&) const = default;
+  bool operator==(const HeartbeatResult&) const = default;
 };
 
 struct JobDetails {
   std::string_view name = {};
   std::string_view pool = {};
-  Course course = {};
+  JobStatus course = {};
   Progress progress = {};
   std::vector<uint64_t> savepoints = {};
   Duration interval = {};
   uint64_t parallel = 1;
   std::string_view runner = {};
   std::string_view script = {};
-  Report report = {};
+  JobReport report = {};
   uint64_t failures_max = 0;
   static void fields(auto& self, auto& io) {
     io("name", self.name);
     io("pool", self.pool);
-    Course::fields(self.course, io);
+    JobStatus::fields(self.course, io);
     Progress::fields(self.progress, io);
     io("savepoints", self.savepoints);
     io("interval", self.interval);
@@ -333,12 +333,12 @@ struct JobPage {
   struct Summary {
     std::string_view name = {};
     std::string_view pool = {};
-    Course course = {};
+    JobStatus course = {};
     Progress progress = {};
     static void fields(auto& self, auto& io) {
       io("name", self.name);
       io("pool", self.pool);
-      Course::fields(self.course, io);
+      JobStatus::fields(self.course, io);
       Progress::fields(self.progress, io);
     }
     bool operator==(const Summary&) const = default;
@@ -420,7 +420,8 @@ struct Usage {
 
 // The encoding of a result contains its index in this variant, so new alternatives must be
 // appended.
-using Answer = std::variant<Status, Submitted, Ended, Removed, Saved, Taken, Completed, Left, Ran,
-                            JobDetails, JobPage, WorkerPage, Beaten, Usage, Rescaled, Checkpoint>;
+using Answer = std::variant<Status, SubmitResult, EndResult, RemoveResult, SavepointResult,
+                            LeasedJobs, CommitResult, LeaveResult, RunDueResult, JobDetails,
+                            JobPage, WorkerPage, HeartbeatResult, Usage, RescaleResult, Checkpoint>;
 
 }  // namespace quorate::service::stream

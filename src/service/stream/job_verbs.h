@@ -41,7 +41,7 @@ inline constexpr Rule kParallel = {
 // submitting requires the right to write to the pool. It also requires the right to read `from`,
 // because the script sees the rows in that job's state.
 struct Submit {
-  using Answer = Submitted;
+  using Answer = SubmitResult;
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "submit",
@@ -135,7 +135,7 @@ struct Submit {
 // Changes the number of threads of a job. A running job stops and resumes from its last checkpoint,
 // so its results are not affected.
 struct Rescale {
-  using Answer = Rescaled;
+  using Answer = RescaleResult;
   static constexpr Verb kVerb = {.name = "rescale",
                                  .text = "Change how many threads read the sources of a job.",
                                  .rights = rights::kWrite,
@@ -153,7 +153,7 @@ struct Rescale {
 };
 
 struct Cancel {
-  using Answer = Ended;
+  using Answer = EndResult;
   static constexpr Verb kVerb = {.name = "cancel",
                                  .text =
                                      "End a job. Its last checkpoint stays until the job is "
@@ -171,7 +171,7 @@ struct Cancel {
 };
 
 struct Remove {
-  using Answer = Removed;
+  using Answer = RemoveResult;
   static constexpr Verb kVerb = {
       .name = "remove",
       .text =
@@ -192,7 +192,7 @@ struct Remove {
 // A savepoint is a retained copy of the newest complete checkpoint. It can be taken while the job
 // runs.
 struct Savepoint {
-  using Answer = Saved;
+  using Answer = SavepointResult;
   static constexpr Verb kVerb = {.name = "savepoint",
                                  .text =
                                      "Save the state of a job, so that a later job can start from "
@@ -272,7 +272,7 @@ struct List {
   bool operator==(const List&) const = default;
 };
 
-struct Workers {
+struct ListWorkers {
   using Answer = WorkerPage;
   static constexpr Verb kVerb = {.name = "workers",
                                  .text = "List the workers with their slots and jobs.",
@@ -288,7 +288,7 @@ struct Workers {
       return std::tie(left.pool, left.name) < std::tie(right.pool, right.name);
     });
   }
-  bool operator==(const Workers&) const = default;
+  bool operator==(const ListWorkers&) const = default;
 };
 
 // Returns the counts summed over all jobs and workers of a group, for metrics.

@@ -4,14 +4,14 @@
 //
 //   totals        0                                        -> Totals
 //   job           1, pool bytes, name                      -> JobRecord
-//   specification 2, pool bytes, name                      -> Spec
+//   specification 2, pool bytes, name                      -> JobSpec
 //   checkpoint    3, pool bytes, name                      -> Checkpoint
 //   savepoint     4, pool bytes, name bytes, number u64 big-endian -> Checkpoint
 //   worker        5, pool bytes, name                      -> WorkerRecord
-//   report        6, pool bytes, name of the job           -> Report
+//   report        6, pool bytes, name of the job           -> JobReport
 //
 // The job record changes with each checkpoint, so the large, constant parts of a job are in a
-// separate record, the Spec.
+// separate record, the JobSpec.
 #pragma once
 
 #include <cstdint>
@@ -54,7 +54,7 @@ struct KeyParts {
 [[nodiscard]] bool parse_key(std::string_view key, KeyParts& parts);
 
 struct JobRecord {
-  Course course = {};
+  JobStatus course = {};
   Progress progress = {};
   // Position among the jobs that wait for a worker; the smallest is assigned first. It is usually
   // the log index at which the job began to wait.
@@ -69,7 +69,7 @@ struct JobRecord {
   bool operator==(const JobRecord&) const = default;
 };
 
-struct Spec {
+struct JobSpec {
   Duration interval = {};
   uint64_t failures_max = 0;
   uint64_t parallel = 1;
@@ -86,7 +86,7 @@ struct Spec {
     io("from", self.from);
     io("savepoint", self.savepoint);
   }
-  bool operator==(const Spec&) const = default;
+  bool operator==(const JobSpec&) const = default;
 };
 
 struct WorkerRecord {

@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Report: per-operator and per-partition metrics of a running job, and its recent checkpoints.
+// JobReport: per-operator and per-partition metrics of a running job, and its recent checkpoints.
 // Users read it to find the bottleneck of a job.
 #pragma once
 
@@ -15,9 +15,9 @@ namespace quorate::service::stream {
 
 inline constexpr Rule kPartName = {.min = 1, .max = limits::kStreamMetricBytesMax};
 
-struct Report {
-  // Step: a table that the job reads or writes, or an operator between them.
-  struct Step {
+struct JobReport {
+  // A table that the job reads or writes, or an operator between them.
+  struct StepReport {
     static constexpr Rule kList = {.max = limits::kStreamMetricsMax};
     static constexpr Rule kHotKey = {.max = limits::kStreamMetricBytesMax, .omit_default = true};
     static constexpr Rule kIfAny = {.omit_default = true};
@@ -35,7 +35,7 @@ struct Report {
       io("hot_key", self.hot_key, kHotKey);
       io("hot_share", self.hot_share, kIfAny);
     }
-    bool operator==(const Step&) const = default;
+    bool operator==(const StepReport&) const = default;
   };
   struct Partition {
     static constexpr Rule kEventTime = {.age = "event_time_lag", .omit_default = true};
@@ -49,7 +49,7 @@ struct Report {
     }
     bool operator==(const Partition&) const = default;
   };
-  struct Completed {
+  struct CheckpointSummary {
     static constexpr Rule kAt = {.age = "age"};
     static constexpr Rule kTook = {.omit_default = true};
     uint64_t number = 0;
@@ -64,18 +64,18 @@ struct Report {
       io("bytes", self.bytes);
       io("whole", self.is_whole);
     }
-    bool operator==(const Completed&) const = default;
+    bool operator==(const CheckpointSummary&) const = default;
   };
 
-  std::vector<Step> steps = {};
-  std::vector<Partition> partitions = {};   // the slowest first
-  std::vector<Completed> checkpoints = {};  // the newest last
+  std::vector<StepReport> steps = {};
+  std::vector<Partition> partitions = {};           // the slowest first
+  std::vector<CheckpointSummary> checkpoints = {};  // the newest last
   static void fields(auto& self, auto& io) {
     io("steps", self.steps);
     io("partitions", self.partitions);
     io("checkpoints", self.checkpoints);
   }
-  bool operator==(const Report&) const = default;
+  bool operator==(const JobReport&) const = default;
 };
 
 }  // namespace quorate::service::stream

@@ -17,21 +17,21 @@ class Reports : public ::testing::Test {
  protected:
   Reports() {
     (void)apply(Submit{.job = "j", .script = "x"});
-    (void)apply(Take{.worker = "w"});
+    (void)apply(LeaseJobs{.worker = "w"});
   }
 
   Answer apply(const Command& command) {
     ++index_;
     return state_.apply(command, {Stamp() + kStep * static_cast<int64_t>(index_), Index(index_)});
   }
-  Answer complete(Complete command) {
+  Answer complete(CommitCheckpoint command) {
     command.worker = "w";
     command.job = "j";
     command.token = Token(2);
     command.number = ++checkpoint_;
     return apply(command);
   }
-  Report report() {
+  JobReport report() {
     const Answer answer = state_.query(Info{.job = "j"}, {});
     return std::get<JobDetails>(answer).report;
   }
@@ -46,12 +46,12 @@ TEST_F(Reports, step_and_partition_statistics_are_kept_until_the_next_report) {
                             {"group by page", {0, 7}, 90, {5, 101}, "home", 31}},
                   .partitions = {{"visits/3", 17, 12}, {"visits/1"}}});
   (void)complete({});
-  const Report seen = report();
-  const std::vector<Report::Step> steps = {{"visits", {}, 100, {30, 40}},
-                                           {"group by page", {0}, 90, {5, 100}, "home", 31}};
+  const JobReport seen = report();
+  const std::vector<JobReport::StepReport> steps = {
+      {"visits", {}, 100, {30, 40}}, {"group by page", {0}, 90, {5, 100}, "home", 31}};
   EXPECT_EQ(seen.steps, steps) << "an input that does not exist is left out";
-  const std::vector<Report::Partition> partitions = {{"visits/3", Stamp::from_micros(17), 12},
-                                                     {"visits/1", {}, 0}};
+  const std::vector<JobReport::Partition> partitions = {{"visits/3", Stamp::from_micros(17), 12},
+                                                        {"visits/1", {}, 0}};
   EXPECT_EQ(seen.partitions, partitions);
   state_.check_invariants();
 }
@@ -59,8 +59,8 @@ TEST_F(Reports, step_and_partition_statistics_are_kept_until_the_next_report) {
 TEST_F(Reports, each_checkpoint_reports_the_duration_of_the_previous_one) {
   (void)complete({.bytes = 5});
   (void)complete({.bytes = 2, .load = {.checkpoint_time = kStep}, .changes = true});
-  const std::vector<Report::Completed> expected = {{1, Stamp() + kStep * 3, kStep, 5, true},
-                                                   {2, Stamp() + kStep * 4, {}, 2, false}};
+  const std::vector<JobReport::CheckpointSummary> expected = {
+      {1, Stamp() + kStep * 3, kStep, 5, true}, {2, Stamp() + kStep * 4, {}, 2, false}};
   EXPECT_EQ(report().checkpoints, expected);
   for (int i = 0; i < 50; ++i) {
     (void)complete({});
@@ -73,13 +73,13 @@ TEST_F(Reports, a_new_job_with_the_same_name_starts_without_reports) {
   (void)complete({.steps = {{"visits", {}, 100}}});
   (void)apply(Cancel{.job = "j"});
   (void)apply(Submit{.job = "j", .script = "y"});
-  EXPECT_EQ(report(), Report());
+  EXPECT_EQ(report(), JobReport());
 }
 
 TEST_F(Reports, a_step_has_a_name_and_bounded_lists) {
-  const auto code_of = [](const Report::Step& step) {
-    return check(
-               Complete{.worker = "w", .job = "j", .token = Token(2), .number = 1, .steps = {step}})
+  const auto code_of = [](const JobReport::StepReport& step) {
+    return check(CommitCheckpoint{
+                     .worker = "w", .job = "j", .token = Token(2), .number = 1, .steps = {step}})
         .code();
   };
   const std::vector<uint64_t> many(limits::kStreamMetricsMax + 1);
@@ -95,12 +95,12 @@ TEST_F(Reports, the_largest_reports_fit_their_records) {
   const std::string name(limits::kStreamMetricBytesMax, 'n');
   const std::string table(limits::kStreamScriptBytesMax, 't');
   const size_t max = limits::kStreamMetricsMax;
-  const std::vector<Report::Step> steps(max, {name});
-  const std::vector<Report::Step> hot(max, {.name = name, .hot_key = name});
-  const std::vector<Complete::Partition> partitions(max, {name});
-  const std::vector<Report::Step> wide(
+  const std::vector<JobReport::StepReport> steps(max, {name});
+  const std::vector<JobReport::StepReport> hot(max, {.name = name, .hot_key = name});
+  const std::vector<CommitCheckpoint::Partition> partitions(max, {name});
+  const std::vector<JobReport::StepReport> wide(
       max, {"s", {}, UINT64_MAX, std::vector<uint64_t>(limits::kStreamParallelMax, UINT64_MAX)});
-  const auto complete_by_bytes = [this](Complete command) {
+  const auto complete_by_bytes = [this](CommitCheckpoint command) {
     command.worker = "w";
     command.job = "j";
     command.token = Token(2);
@@ -127,9 +127,9 @@ TEST_F(Reports, reports_count_against_the_size_limit_of_the_group) {
     return code_from_bytes(state, command, {Stamp::from_millis(1), Index(++index)});
   };
   EXPECT_EQ(run(Submit{.job = "j", .script = "x"}), Code::kOk);
-  EXPECT_EQ(run(Take{.worker = "w"}), Code::kOk);
+  EXPECT_EQ(run(LeaseJobs{.worker = "w"}), Code::kOk);
   const std::string name(4'000, 'n');
-  Complete command{.worker = "w", .job = "j", .token = Token(2), .number = 1};
+  CommitCheckpoint command{.worker = "w", .job = "j", .token = Token(2), .number = 1};
   command.steps = {{name}};
   EXPECT_EQ(run(command), Code::kOk);
   command.number = 2;  // it replaces a report of the same size

@@ -40,8 +40,8 @@ Stamp event_stamp(uint64_t micros) {
 }
 
 // Clamps invalid metrics instead of failing, so that they cannot cause a checkpoint to be rejected.
-std::vector<Report::Step> plausible(std::vector<Report::Step> steps) {
-  for (Report::Step& step : steps) {
+std::vector<JobReport::StepReport> plausible(std::vector<JobReport::StepReport> steps) {
+  for (JobReport::StepReport& step : steps) {
     std::erase_if(step.inputs, [&steps](uint64_t input) { return input >= steps.size(); });
     for (uint64_t& busy : step.busy) {
       busy = std::min<uint64_t>(busy, 100);
@@ -150,21 +150,21 @@ void State::count(const Change& change) {
 
 Answer State::run(const Submit& command, const ApplyContext& context) {
   const Address address{command.pool, command.job};
-  const Spec spec{.interval = command.interval,
-                  .failures_max = command.failures_max,
-                  .parallel = command.parallel,
-                  .runner = command.runner,
-                  .script = command.script,
-                  .from = command.from,
-                  .savepoint = command.savepoint};
+  const JobSpec spec{.interval = command.interval,
+                     .failures_max = command.failures_max,
+                     .parallel = command.parallel,
+                     .runner = command.runner,
+                     .script = command.script,
+                     .from = command.from,
+                     .savepoint = command.savepoint};
   const bool is_held = !command.held.empty();
   JobRecord before;
-  Spec old;
+  JobSpec old;
   const bool exists = find(Kind::kJob, address, before);
   if (exists && (is_held || is_active(before.course.state))) {
     (void)find(Kind::kSpec, address, old);
     if (old == spec) {
-      return Submitted{false};  // a retry; the response to the first Submit may have been lost
+      return SubmitResult{false};  // a retry; the response to the first Submit may have been lost
     }
     return Status(Code::kAlreadyExists,
                   is_held ? "a job with this name exists"
@@ -194,14 +194,14 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
   job.turn = context.index.value();
   table_.put(key_of(Kind::kSpec, address), encoded(spec));
   save(address, job);
-  return Submitted{true};
+  return SubmitResult{true};
 }
 
 // Protects the checkpoint of a job that the submission replaces. Fails if that checkpoint would be
 // lost. It is not lost if the new job continues from it, or if a savepoint holds a copy.
 Status State::check_checkpoint_is_kept(const Submit& command) const {
   const Address address{command.pool, command.job};
-  Spec old;
+  JobSpec old;
   // A job that runs in Flink (`runner` is set) has no checkpoint to lose: Flink stores its state.
   if ((command.from == command.job && command.savepoint == 0) || !find(Kind::kSpec, address, old) ||
       !old.runner.empty()) {
@@ -288,9 +288,9 @@ Answer State::run(const Cancel& command, const ApplyContext& context) {
     job.course.resume_at = {};
     job.course.ended_at = context.at;
     save(address, job);
-    return Ended{JobState::kCancelled};
+    return EndResult{JobState::kCancelled};
   }
-  return Ended{job.course.state};
+  return EndResult{job.course.state};
 }
 
 Answer State::run(const Rescale& command, const ApplyContext& context) {
@@ -302,10 +302,10 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
   if (!is_active(job.course.state)) {
     return Status(Code::kPreconditionFailed, "the job has ended; submit it again");
   }
-  Spec spec;
+  JobSpec spec;
   (void)find(Kind::kSpec, address, spec);
   if (spec.parallel == command.parallel) {
-    return Rescaled{command.parallel};  // nothing to change; a retry also ends here
+    return RescaleResult{command.parallel};  // nothing to change; a retry also ends here
   }
   if (!spec.runner.empty()) {
     return Status(Code::kPreconditionFailed,
@@ -320,7 +320,7 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
     wait_in_front(command.pool, job, context);
     save(address, job);
   }
-  return Rescaled{command.parallel};
+  return RescaleResult{command.parallel};
 }
 
 Answer State::run(const Remove& command, const ApplyContext&) {
@@ -342,7 +342,7 @@ Answer State::run(const Remove& command, const ApplyContext&) {
     table_.erase(key_of(kind, address));
   }
   --jobs_;
-  return Removed{};
+  return RemoveResult{};
 }
 
 Answer State::run(const Savepoint& command, const ApplyContext& context) {
@@ -361,7 +361,7 @@ Answer State::run(const Savepoint& command, const ApplyContext& context) {
       RETURN_IF_ERROR(check_unused(address, {place}));
     }
     table_.erase(key);
-    return Saved{command.drop};
+    return SavepointResult{command.drop};
   }
   const auto checkpoint = table_.find(key_of(Kind::kCheckpoint, address));
   if (!checkpoint.has_value()) {
@@ -379,12 +379,12 @@ Answer State::run(const Savepoint& command, const ApplyContext& context) {
   RETURN_IF_ERROR(check_room(checkpoint->size()));
   const uint64_t number = context.index.value();
   table_.put(savepoint_key(address, number), std::string(*checkpoint));
-  return Saved{number};
+  return SavepointResult{number};
 }
 
 // ---- workers ------------------------------------------------------------------------------------
 
-Answer State::run(const Take& command, const ApplyContext& context) {
+Answer State::run(const LeaseJobs& command, const ApplyContext& context) {
   const Address worker{command.pool, command.worker};
   WorkerRecord record{.joined_at = context.at};
   if (!find(Kind::kWorker, worker, record) && workers_ >= limits::kStreamWorkersMax) {
@@ -397,7 +397,7 @@ Answer State::run(const Take& command, const ApplyContext& context) {
   const auto held = held_.find(key_of(Kind::kWorker, worker));
   const auto waiting = waiting_.find(command.pool);
   if (waiting == waiting_.end() || (held != held_.end() && held->second.size() >= command.slots)) {
-    return Taken{};
+    return LeasedJobs{};
   }
   const std::string name = waiting->second.begin()->second;
   const Address address{command.pool, name};
@@ -417,7 +417,7 @@ Answer State::run(const Take& command, const ApplyContext& context) {
   KeyParts parts;
   (void)parse_key(table_.at_or_after(key_of(Kind::kSpec, address)).key(), parts);
   given.job = parts.address.name;
-  Spec spec;
+  JobSpec spec;
   (void)find(Kind::kSpec, address, spec);
   given.script = spec.script;
   given.interval = spec.interval;
@@ -426,16 +426,16 @@ Answer State::run(const Take& command, const ApplyContext& context) {
   if (!MUTANT(stream_forgets_checkpoints)) {
     (void)find(Kind::kCheckpoint, address, given.checkpoint);
   }
-  return Taken{{given}};
+  return LeasedJobs{{given}};
 }
 
-Answer State::run(const Complete& command, const ApplyContext& context) {
+Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) {
   const Address address{command.pool, command.job};
   JobRecord job;
   RETURN_IF_ERROR(find_running(command, job));
   Progress& progress = job.progress;
   if (command.number == progress.checkpoint) {
-    return Completed{needed_places(address)};  // a retry after a lost response
+    return CommitResult{needed_places(address)};  // a retry after a lost response
   }
   if (command.number != progress.checkpoint + 1 && !MUTANT(stream_skips_checkpoints)) {
     return Status(Code::kPreconditionFailed,
@@ -476,11 +476,11 @@ Answer State::run(const Complete& command, const ApplyContext& context) {
              encoded(Checkpoint{command.number, command.place, command.state}));
   save_report(address, command, context.at);
   count([](Totals& totals) { ++totals.checkpoints; });
-  return Completed{needed_places(address)};
+  return CommitResult{needed_places(address)};
 }
 
-void State::save_report(const Address& job, const Complete& command, Stamp at) {
-  Report report;
+void State::save_report(const Address& job, const CommitCheckpoint& command, Stamp at) {
+  JobReport report;
   (void)find(Kind::kReport, job, report);
   auto& checkpoints = report.checkpoints;
   // The command carries the duration of the previous checkpoint, because a worker knows a
@@ -498,7 +498,7 @@ void State::save_report(const Address& job, const Complete& command, Stamp at) {
   if (!command.steps.empty()) {
     report.steps = plausible(command.steps);
     report.partitions.clear();
-    for (const Complete::Partition& each : command.partitions) {
+    for (const CommitCheckpoint::Partition& each : command.partitions) {
       report.partitions.push_back({each.name, event_stamp(each.event_time), each.lag});
     }
   }
@@ -539,26 +539,26 @@ void State::interrupt(std::string_view pool, JobRecord& job, const ApplyContext&
   }
 }
 
-Answer State::run(const End& command, const ApplyContext& context) {
+Answer State::run(const EndAttempt& command, const ApplyContext& context) {
   const Address address{command.pool, command.job};
   JobRecord job;
   RETURN_IF_ERROR(find_running(command, job));
-  Course& course = job.course;
-  if (command.outcome == Outcome::kReturned) {
+  JobStatus& course = job.course;
+  if (command.outcome == AttemptOutcome::kReturned) {
     interrupt(command.pool, job, context);
     save(address, job);
-    return Ended{JobState::kWaiting};
+    return EndResult{JobState::kWaiting};
   }
-  if (command.outcome == Outcome::kFull) {
+  if (command.outcome == AttemptOutcome::kFull) {
     course.error = command.error;
     wait_again(job, context, kPauseWhileFull);
     save(address, job);
-    return Ended{JobState::kWaiting};
+    return EndResult{JobState::kWaiting};
   }
-  if (command.outcome == Outcome::kFinished) {
+  if (command.outcome == AttemptOutcome::kFinished) {
     course.state = JobState::kFinished;
   } else {
-    Spec spec;
+    JobSpec spec;
     (void)find(Kind::kSpec, address, spec);
     if (context.at - course.started_at > kRanWell) {
       course.failures = 1;
@@ -567,11 +567,11 @@ Answer State::run(const End& command, const ApplyContext& context) {
     }
     course.error = command.error;
     const bool is_over =
-        (command.outcome == Outcome::kHopeless && !MUTANT(stream_repeats_the_hopeless)) ||
+        (command.outcome == AttemptOutcome::kHopeless && !MUTANT(stream_repeats_the_hopeless)) ||
         course.failures > spec.failures_max;
     course.state = is_over ? JobState::kFailed : JobState::kWaiting;
   }
-  const bool failed = command.outcome != Outcome::kFinished;
+  const bool failed = command.outcome != AttemptOutcome::kFinished;
   if (course.state == JobState::kWaiting) {
     wait_again(job, context, pause_after(course.failures));
   } else {
@@ -583,7 +583,7 @@ Answer State::run(const End& command, const ApplyContext& context) {
   if (failed) {
     count([](Totals& totals) { ++totals.failures; });
   }
-  return Ended{state};
+  return EndResult{state};
 }
 
 Answer State::run(const Leave& command, const ApplyContext& context) {
@@ -592,7 +592,7 @@ Answer State::run(const Leave& command, const ApplyContext& context) {
   if (!find(Kind::kWorker, address, worker)) {
     return Status(Code::kNotFound, "there is no such worker");
   }
-  return Left{remove_worker(address, context, false)};
+  return LeaveResult{remove_worker(address, context, false)};
 }
 
 // Unregisters the worker and requeues its jobs. Returns the number of jobs.
@@ -627,7 +627,7 @@ uint64_t State::remove_worker(const Address& address, const ApplyContext& contex
 Answer State::run(const RunDue& command, const ApplyContext& context) {
   const Stamp through = std::min(command.through, context.at);
   const RenewedLeases renewed(command.heard);
-  Ran ran;
+  RunDueResult ran;
   while (ran.count < limits::kExpireItemsMax && due_.next() <= through) {
     const std::string key(due_.first_item());
     KeyParts parts;
@@ -662,7 +662,7 @@ std::string State::due_command(Stamp now) const {
   return command;
 }
 
-DueStep State::due_step(Stamp now, const Heard& heard) const {
+ExpiryStep State::due_step(Stamp now, const HeartbeatView& heard) const {
   const auto lease_of = [this](std::string_view item) {
     return static_cast<Kind>(item.front()) == Kind::kWorker
                ? std::optional(parsed<WorkerRecord>(*table_.find(item)).lease)
@@ -738,7 +738,7 @@ Answer State::answer(const Info& query) const {
     return no_such_job();
   }
   const JobRecord job = parsed<JobRecord>(*record);
-  const Spec spec = parsed<Spec>(*table_.find(key_of(Kind::kSpec, address)));
+  const JobSpec spec = parsed<JobSpec>(*table_.find(key_of(Kind::kSpec, address)));
   JobDetails details{.name = query.job,
                      .pool = query.pool,
                      .course = job.course,
@@ -749,7 +749,7 @@ Answer State::answer(const Info& query) const {
                      .script = spec.script,
                      .failures_max = spec.failures_max};
   if (const auto report = table_.find(key_of(Kind::kReport, address))) {
-    details.report = parsed<Report>(*report);
+    details.report = parsed<JobReport>(*report);
   }
   const std::string savepoints = savepoints_of(address);
   for (Table::Cursor at = table_.at_or_after(savepoints);
@@ -797,7 +797,7 @@ Answer State::answer(const List& query) const {
   return page;
 }
 
-Answer State::answer(const Workers& query) const {
+Answer State::answer(const ListWorkers& query) const {
   WorkerPage page;
   const std::string prefix(1, static_cast<char>(Kind::kWorker));
   for (Table::Cursor at = table_.at_or_after(prefix); at.valid() && at.key().starts_with(prefix);
@@ -817,13 +817,13 @@ Answer State::answer(const Workers& query) const {
   return page;
 }
 
-Answer State::answer(const Beat& query) const {
+Answer State::answer(const Heartbeat& query) const {
   const std::string key = key_of(Kind::kWorker, {query.pool, query.worker});
   if (!table_.find(key).has_value()) {
     return Status(Code::kNotFound,
                   "there is no such worker: its lease has expired, or it has left");
   }
-  Beaten beaten;
+  HeartbeatResult beaten;
   if (const auto held = held_.find(key); held != held_.end()) {
     for (const std::string& name : held->second) {
       const auto record = table_.find(key_of(Kind::kJob, {query.pool, name}));
@@ -845,7 +845,7 @@ Answer State::answer(const Stats&) const {
     const Kind kind = static_cast<Kind>(at.key().front());
     if (kind == Kind::kJob) {
       const JobRecord job = parsed<JobRecord>(at.record());
-      const Course& course = job.course;
+      const JobStatus& course = job.course;
       if (course.state == JobState::kRunning && is_slow(job.progress.load)) {
         ++usage.slow;
       }
@@ -865,7 +865,7 @@ Answer State::answer(const Stats&) const {
 }
 
 void State::subjects(const Query& query, std::vector<std::string>& out) const {
-  if (const Beat* const beat = std::get_if<Beat>(&query)) {
+  if (const Heartbeat* const beat = std::get_if<Heartbeat>(&query)) {
     if (std::string key = key_of(Kind::kWorker, {beat->pool, beat->worker}); has_subject(key)) {
       out.push_back(std::move(key));
     }
@@ -904,7 +904,7 @@ bool State::on_restored(std::string_view key, std::string_view record) {
       return true;
     }
     case Kind::kSpec: {
-      Spec spec;
+      JobSpec spec;
       return read_value(record, spec);
     }
     case Kind::kCheckpoint:
@@ -913,7 +913,7 @@ bool State::on_restored(std::string_view key, std::string_view record) {
       return read_value(record, checkpoint);
     }
     case Kind::kReport: {
-      Report report;
+      JobReport report;
       return read_value(record, report);
     }
     case Kind::kWorker: {
@@ -947,7 +947,7 @@ void State::check_invariants() const {
     } else if (parts.kind == Kind::kJob) {
       ++jobs;
       const JobRecord job = parsed<JobRecord>(at.record());
-      const Course& course = job.course;
+      const JobStatus& course = job.course;
       ASSERT(table_.find(key_of(Kind::kSpec, parts.address)).has_value());
       ASSERT((course.state == JobState::kRunning) == !course.token.none());
       if (course.state == JobState::kRunning) {

@@ -62,7 +62,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
-  [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard) const;
+  [[nodiscard]] ExpiryStep due_step(Stamp now, const HeartbeatView& heard) const;
   void subjects(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(std::string_view subject) const;
 
@@ -84,17 +84,17 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Answer run(const Cancel& command, const ApplyContext& context);
   Answer run(const Remove& command, const ApplyContext& context);
   Answer run(const Savepoint& command, const ApplyContext& context);
-  Answer run(const Take& command, const ApplyContext& context);
-  Answer run(const Complete& command, const ApplyContext& context);
-  Answer run(const End& command, const ApplyContext& context);
+  Answer run(const LeaseJobs& command, const ApplyContext& context);
+  Answer run(const CommitCheckpoint& command, const ApplyContext& context);
+  Answer run(const EndAttempt& command, const ApplyContext& context);
   Answer run(const Leave& command, const ApplyContext& context);
   Answer run(const RunDue& command, const ApplyContext& context);
   Answer run(const Rescale& command, const ApplyContext& context);
 
   Answer answer(const Info& query) const;
   Answer answer(const List& query) const;
-  Answer answer(const Workers& query) const;
-  Answer answer(const Beat& query) const;
+  Answer answer(const ListWorkers& query) const;
+  Answer answer(const Heartbeat& query) const;
   Answer answer(const Stats& query) const;
   Answer answer(const GetState& query) const;
 
@@ -118,7 +118,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] Status check_checkpoint_is_kept(const Submit& command) const;
   [[nodiscard]] Status begin_with(const Submit& command, const Address& job, JobRecord& record);
   [[nodiscard]] std::vector<std::string_view> needed_places(const Address& job) const;
-  void save_report(const Address& job, const Complete& command, Stamp at);
+  void save_report(const Address& job, const CommitCheckpoint& command, Stamp at);
   // A job that starts from the state of another job shares that job's state file. Fails if one of
   // the files `places` of the job `owner` is still needed in this way, and so must not be deleted.
   [[nodiscard]] Status check_unused(const Address& owner,
@@ -139,7 +139,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   Table table_;
   uint64_t bytes_max_;
   // Timers; each item is a key of table_. This and the members below are rebuilt from the table.
-  Due due_;
+  DeadlineQueue due_;
   size_t jobs_ = 0;
   size_t workers_ = 0;
   // The jobs of each pool that wait for a worker, as pairs of queue position (JobRecord::turn) and
@@ -152,6 +152,6 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
 [[nodiscard]] Status no_such_job();
 
-static_assert(Machine<State> && Leased<State>);
+static_assert(Machine<State> && HasLeases<State>);
 
 }  // namespace quorate::service::stream

@@ -25,7 +25,7 @@ std::string_view text_of(const Line& line, std::string_view option) {
 class StreamScript final : public MachineScript<State> {
   std::string run_verb(const Line& line) override {
     if (line.verb == "due") {
-      return run_due<Ran>();
+      return run_due<RunDueResult>();
     }
     if (const std::optional<Query> query = make_query(line)) {
       return shown(ask(*query));
@@ -58,27 +58,27 @@ class StreamScript final : public MachineScript<State> {
       return Savepoint{.job = line.arg(0), .drop = line.option_number("drop", 0)};
     }
     if (line.verb == "take") {
-      return Take{.worker = line.arg(0), .slots = line.option_number("slots", 1)};
+      return LeaseJobs{.worker = line.arg(0), .slots = line.option_number("slots", 1)};
     }
     if (line.verb == "complete") {
       const Token token(testing::parse_number(line.arg(2)));
-      return Complete{.worker = line.arg(0),
-                      .job = line.arg(1),
-                      .token = token,
-                      .number = testing::parse_number(line.arg(3)),
-                      .place = text_of(line, "place"),
-                      .state = text_of(line, "state"),
-                      .rows = line.option_number("rows", 0),
-                      .load = {.lag = line.option_number("lag", 0)}};
+      return CommitCheckpoint{.worker = line.arg(0),
+                              .job = line.arg(1),
+                              .token = token,
+                              .number = testing::parse_number(line.arg(3)),
+                              .place = text_of(line, "place"),
+                              .state = text_of(line, "state"),
+                              .rows = line.option_number("rows", 0),
+                              .load = {.lag = line.option_number("lag", 0)}};
     }
     if (line.verb == "end") {
-      for (size_t at = 0; at < kNamesOf<Outcome>.size(); ++at) {
-        if (line.arg(3) == kNamesOf<Outcome>[at]) {
-          return End{.worker = line.arg(0),
-                     .job = line.arg(1),
-                     .token = Token(testing::parse_number(line.arg(2))),
-                     .outcome = static_cast<Outcome>(at),
-                     .error = text_of(line, "error")};
+      for (size_t at = 0; at < kNamesOf<AttemptOutcome>.size(); ++at) {
+        if (line.arg(3) == kNamesOf<AttemptOutcome>[at]) {
+          return EndAttempt{.worker = line.arg(0),
+                            .job = line.arg(1),
+                            .token = Token(testing::parse_number(line.arg(2))),
+                            .outcome = static_cast<AttemptOutcome>(at),
+                            .error = text_of(line, "error")};
         }
       }
     }
@@ -96,10 +96,10 @@ class StreamScript final : public MachineScript<State> {
       return List{};
     }
     if (line.verb == "workers") {
-      return Workers{};
+      return ListWorkers{};
     }
     if (line.verb == "beat") {
-      return Beat{.worker = line.arg(0)};
+      return Heartbeat{.worker = line.arg(0)};
     }
     if (line.verb == "stats") {
       return Stats{};
@@ -119,13 +119,15 @@ class StreamScript final : public MachineScript<State> {
     return std::string(kNamesOf<JobState>[static_cast<size_t>(state)]);
   }
   static std::string show(const Status& status) { return status.to_string(); }
-  static std::string show(const Submitted& answer) {
+  static std::string show(const SubmitResult& answer) {
     return answer.created ? "submitted" : "it was there";
   }
-  static std::string show(const Ended& answer) { return name_of(answer.state); }
-  static std::string show(const Removed&) { return "gone"; }
-  static std::string show(const Saved& answer) { return "savepoint " + text(answer.savepoint); }
-  static std::string show(const Taken& answer) {
+  static std::string show(const EndResult& answer) { return name_of(answer.state); }
+  static std::string show(const RemoveResult&) { return "gone"; }
+  static std::string show(const SavepointResult& answer) {
+    return "savepoint " + text(answer.savepoint);
+  }
+  static std::string show(const LeasedJobs& answer) {
     if (answer.jobs.empty()) {
       return "nothing";
     }
@@ -139,20 +141,22 @@ class StreamScript final : public MachineScript<State> {
     }
     return said;
   }
-  static std::string show(const Completed& answer) {
+  static std::string show(const CommitResult& answer) {
     std::string said = "complete";
     for (const std::string_view place : answer.keep) {
       said += ", keep " + std::string(place);
     }
     return said;
   }
-  static std::string show(const Rescaled& answer) { return "by " + text(answer.parallel); }
+  static std::string show(const RescaleResult& answer) { return "by " + text(answer.parallel); }
   static std::string show(const Checkpoint& answer) {
     return text(answer.number) + " " + std::string(answer.place) + std::string(answer.state);
   }
-  static std::string show(const Left& answer) { return text(answer.jobs) + " jobs given back"; }
-  static std::string show(const Ran& answer) { return text(answer.count); }
-  std::string show(const Course& course, const Progress& progress) {
+  static std::string show(const LeaveResult& answer) {
+    return text(answer.jobs) + " jobs given back";
+  }
+  static std::string show(const RunDueResult& answer) { return text(answer.count); }
+  std::string show(const JobStatus& course, const Progress& progress) {
     std::string said = name_of(course.state);
     said += course.worker.empty() || course.state != JobState::kRunning
                 ? ""
@@ -185,9 +189,9 @@ class StreamScript final : public MachineScript<State> {
     }
     return said + "end";
   }
-  static std::string show(const Beaten& answer) {
+  static std::string show(const HeartbeatResult& answer) {
     std::string said = "alive";
-    for (const Beaten::Job& job : answer.jobs) {
+    for (const HeartbeatResult::Job& job : answer.jobs) {
       said += ", has " + std::string(job.name) + " " + text(job.token.value());
     }
     return said;
@@ -219,9 +223,10 @@ TEST(stream_state, copies_of_a_state_count_against_the_limit_of_bytes) {
     return refusal == nullptr ? Code::kOk : refusal->code();
   };
   EXPECT_EQ(apply(Submit{.job = "a", .script = "x"}), Code::kOk);
-  EXPECT_EQ(apply(Take{.worker = "w"}), Code::kOk);
+  EXPECT_EQ(apply(LeaseJobs{.worker = "w"}), Code::kOk);
   const std::string bytes(4'000, 's');
-  Complete complete{.worker = "w", .job = "a", .token = Token(2), .number = 1, .state = bytes};
+  CommitCheckpoint complete{
+      .worker = "w", .job = "a", .token = Token(2), .number = 1, .state = bytes};
   EXPECT_EQ(apply(complete), Code::kOk);
   EXPECT_EQ(apply(Savepoint{.job = "a"}), Code::kOk);
   EXPECT_EQ(apply(Savepoint{.job = "a"}), Code::kQuotaExceeded);
@@ -237,7 +242,7 @@ TEST(stream_state, an_ended_job_can_be_submitted_again_at_the_limit_of_jobs) {
   State state;
   const ApplyContext context{Stamp::from_millis(1), Index(1)};
   const auto is_accepted = [&](const std::string& name) {
-    return std::holds_alternative<Submitted>(
+    return std::holds_alternative<SubmitResult>(
         state.apply(Submit{.job = name, .script = "x"}, context));
   };
   for (size_t job = 0; job < limits::kStreamJobsMax; ++job) {
@@ -252,9 +257,10 @@ TEST(stream_state, a_damaged_snapshot_leaves_an_empty_state_machine) {
   State state;
   const ApplyContext context{Stamp::from_millis(1), Index(1)};
   (void)state.apply(Submit{.job = "a", .script = "x"}, context);
-  (void)state.apply(Take{.worker = "w"}, context);
+  (void)state.apply(LeaseJobs{.worker = "w"}, context);
   (void)state.apply(
-      Complete{.worker = "w", .job = "a", .token = Token(1), .number = 1, .state = "s"}, context);
+      CommitCheckpoint{.worker = "w", .job = "a", .token = Token(1), .number = 1, .state = "s"},
+      context);
   (void)state.apply(Savepoint{.job = "a"}, context);
   (void)state.apply(Submit{.job = "b", .script = "x"}, context);
   expect_cut_images_to_be_refused(state);

@@ -10,8 +10,8 @@
 
 namespace quorate::service::stream {
 
-using Command =
-    std::variant<Submit, Cancel, Remove, Savepoint, Take, Complete, End, Leave, RunDue, Rescale>;
-using Query = std::variant<Info, List, Workers, Beat, Stats, GetState>;
+using Command = std::variant<Submit, Cancel, Remove, Savepoint, LeaseJobs, CommitCheckpoint,
+                             EndAttempt, Leave, RunDue, Rescale>;
+using Query = std::variant<Info, List, ListWorkers, Heartbeat, Stats, GetState>;
 
 }  // namespace quorate::service::stream

@@ -20,9 +20,9 @@ namespace {
 
 constexpr Duration kSecond = Duration::seconds(1);
 const Stamp kAt = Stamp::from_micros(99);
-const Load kLoad{9, 10, 11, kSecond, "v", {{"v", 5}, {"w", 1}}, 12, 13};
+const JobLoad kLoad{9, 10, 11, kSecond, "v", {{"v", 5}, {"w", 1}}, 12, 13};
 
-std::vector<Golden<Command>> commands() {
+std::vector<GoldenEncoding<Command>> commands() {
   return {
       {Submit{"j", "x", "p", kSecond, 2, "f", 3, 4, "r"}, "00016a01780170c0843d02016603040172"},
       {Submit{"j", "x", "p", kSecond, 2, "f", 3, 4, "r", "h"},
@@ -32,58 +32,60 @@ std::vector<Golden<Command>> commands() {
       {Cancel{"j", "p"}, "01016a0170"},
       {Remove{"j", "p"}, "02016a0170"},
       {Savepoint{"j", "p", 4}, "03016a017004"},
-      {Take{"w", "p", 2, kSecond}, "040177017002c0843d"},
-      {Complete{"w",
-                "p",
-                "j",
-                Token(7),
-                3,
-                "at",
-                "s",
-                5,
-                6,
-                8,
-                kLoad,
-                {{"s", {0}, 1, {2}, "k", 9}},
-                {{"v", 3, 4}},
-                true},
+      {LeaseJobs{"w", "p", 2, kSecond}, "040177017002c0843d"},
+      {CommitCheckpoint{"w",
+                        "p",
+                        "j",
+                        Token(7),
+                        3,
+                        "at",
+                        "s",
+                        5,
+                        6,
+                        8,
+                        kLoad,
+                        {{"s", {0}, 1, {2}, "k", 9}},
+                        {{"v", 3, 4}},
+                        true},
        "0501770170016a07030261740173050608090a0bc0843d017602017605017701"
        "0c0d0101730100010102016b09010176030401"},
-      {End{"w", "p", "j", Token(7), Outcome::kBroken, "why"}, "0601770170016a070103776879"},
+      {EndAttempt{"w", "p", "j", Token(7), AttemptOutcome::kBroken, "why"},
+       "0601770170016a070103776879"},
       {Leave{"w", "p"}, "0701770170"},
       {RunDue{kAt, {{"s", kSecond}}}, "086300000000000000010173c0843d"},
       {Rescale{"j", 4, "p"}, "09016a040170"},
   };
 }
 
-std::vector<Golden<Query>> queries() {
+std::vector<GoldenEncoding<Query>> queries() {
   return {{Info{"j", "p"}, "00016a0170"},
           {List{"p"}, "010170"},
-          {Workers{"p"}, "020170"},
-          {Beat{"w", "p"}, "0301770170"},
+          {ListWorkers{"p"}, "020170"},
+          {Heartbeat{"w", "p"}, "0301770170"},
           {Stats{}, "04"},
           {GetState{"j", "p", 4}, "05016a017004"}};
 }
 
 std::vector<Answer> answers() {
-  const Course course{JobState::kRunning, 2, Token(3), "w", 4, "e", kAt, kAt, kAt, kAt};
+  const JobStatus course{JobState::kRunning, 2, Token(3), "w", 4, "e", kAt, kAt, kAt, kAt};
   const Progress progress{5, 6, kAt, 7, kAt, 8, kLoad};
-  const Report report{{{"s", {1, 2}, 3, {4, 5}}}, {{"v/1", kAt, 6}}, {{7, kAt, kSecond, 8, true}}};
+  const JobReport report{
+      {{"s", {1, 2}, 3, {4, 5}}}, {{"v/1", kAt, 6}}, {{7, kAt, kSecond, 8, true}}};
   return {Status(Code::kLeaseLost, "it has ended"),
-          Submitted{true},
-          Ended{JobState::kFailed},
-          Removed{},
-          Saved{3},
-          Taken{{{"j", Token(3), 2, "x", kSecond, 5, "r", {4, "at", "s"}}}},
-          Completed{{"at", "there"}},
-          Left{2},
-          Ran{3},
+          SubmitResult{true},
+          EndResult{JobState::kFailed},
+          RemoveResult{},
+          SavepointResult{3},
+          LeasedJobs{{{"j", Token(3), 2, "x", kSecond, 5, "r", {4, "at", "s"}}}},
+          CommitResult{{"at", "there"}},
+          LeaveResult{2},
+          RunDueResult{3},
           JobDetails{"j", "p", course, progress, {1, 2}, kSecond, 3, "r", "x", report, 4},
           JobPage{{{"j", "p", course, progress}}},
           WorkerPage{{{"w", "p", 2, 1, kAt}}},
-          Beaten{{{"j", Token(3)}}},
+          HeartbeatResult{{{"j", Token(3)}}},
           Usage{1, 2, 3, 4, {5, 6, 7}, 8},
-          Rescaled{4},
+          RescaleResult{4},
           Checkpoint{4, "at", "s"}};
 }
 
@@ -95,10 +97,10 @@ TEST(stream_verbs, records_of_all_releases_are_read) {
   expect_record<JobRecord>(
       {"04020301650501670700000000000000080000000000000009000000000000000a00000000000000"
        "0b0c0d000000000000000e0f000000000000001011121314017601017818191a1b1c"});
-  expect_record<Spec>({"01020301650166016707"});
+  expect_record<JobSpec>({"01020301650166016707"});
   expect_record<Checkpoint>({"01016301640165"});
   expect_record<WorkerRecord>({"010203000000000000000400000000000000"});
-  expect_record<Report>(
+  expect_record<JobReport>(
       {"010163010405010701690901016c0c000000000000000d010f1000000000000000111201"});
 }
 
@@ -115,7 +117,7 @@ TEST(stream_verbs, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(1));
   State state;
   uint64_t applied = 0;
-  const std::vector<Golden<Command>> all = commands();
+  const std::vector<GoldenEncoding<Command>> all = commands();
   for (int round = 0; round < 30'000; ++round) {
     std::string bytes = noise(prng);
     if (prng.bernoulli(1, 2)) {
@@ -151,9 +153,9 @@ TEST(stream_verbs, each_command_needs_its_rights) {
       {Remove{.job = "a/j"}, rights::kWrite},
       {Savepoint{.job = "a/j"}, rights::kWrite},
       {Rescale{.job = "a/j", .parallel = 2}, rights::kWrite},
-      {Take{.worker = "w", .pool = "a/p"}, kToWork},
-      {Complete{.worker = "w", .pool = "a/p"}, kToWork},
-      {End{.worker = "w", .pool = "a/p"}, kToWork},
+      {LeaseJobs{.worker = "w", .pool = "a/p"}, kToWork},
+      {CommitCheckpoint{.worker = "w", .pool = "a/p"}, kToWork},
+      {EndAttempt{.worker = "w", .pool = "a/p"}, kToWork},
       {Leave{.worker = "w", .pool = "a/p"}, kToWork},
   };
   for (const auto& row : kRows) {
@@ -169,7 +171,7 @@ TEST(stream_verbs, each_command_needs_its_rights) {
   EXPECT_FALSE(permit(&ada, ServiceId::kStream, Submit{.job = "a/j", .pool = "b"}).ok());
   const Submit of_others{.job = "a/j", .pool = "a/p", .from = "b"};
   EXPECT_FALSE(permit(&ada, ServiceId::kStream, of_others).ok());
-  EXPECT_FALSE(permit(&ada, ServiceId::kStream, Take{.worker = "a/w"}).ok());
+  EXPECT_FALSE(permit(&ada, ServiceId::kStream, LeaseJobs{.worker = "a/w"}).ok());
   EXPECT_FALSE(permit(&ada, ServiceId::kStream, Command(RunDue{})).ok());
 }
 

@@ -38,10 +38,10 @@ inline constexpr Rule kToken = {
     .text = "Fencing token of the assignment, from the response to `take`.",
     .example = "4711"};
 
-struct End;
+struct EndAttempt;
 
-struct Take {
-  using Answer = Taken;
+struct LeaseJobs {
+  using Answer = LeasedJobs;
   static constexpr Verb kVerb = {.name = "take",
                                  .text = "Get a job to run. If there is none, wait for one.",
                                  .rights = kToWork,
@@ -66,15 +66,15 @@ struct Take {
     io("slots", self.slots, kSlots);
     io("lease", self.lease, kLease);
   }
-  [[nodiscard]] static bool is_empty(const Taken& answer) { return answer.jobs.empty(); }
-  [[nodiscard]] inline End undo(const Taken& answer) const;
-  bool operator==(const Take&) const = default;
+  [[nodiscard]] static bool is_empty(const LeasedJobs& answer) { return answer.jobs.empty(); }
+  [[nodiscard]] inline EndAttempt undo(const LeasedJobs& answer) const;
+  bool operator==(const LeaseJobs&) const = default;
 };
 
 // Commits a checkpoint. It is idempotent, and fails with lease_lost if the job was reassigned or
 // has ended.
-struct Complete {
-  using Answer = Completed;
+struct CommitCheckpoint {
+  using Answer = CommitResult;
   static constexpr Verb kVerb = {.name = "complete",
                                  .text =
                                      "Commit a checkpoint, from which a restart will begin. "
@@ -133,8 +133,8 @@ struct Complete {
   uint64_t bytes = 0;
   uint64_t rows = 0;
   uint64_t event_time = 0;
-  Load load = {};
-  std::vector<Report::Step> steps = {};
+  JobLoad load = {};
+  std::vector<JobReport::StepReport> steps = {};
   std::vector<Partition> partitions = {};
   bool changes = false;
   static constexpr void fields(auto& self, auto& io) {
@@ -161,7 +161,7 @@ struct Complete {
     for (const SourceRows& source : load.sources) {
       size += source.name.size() + 10;
     }
-    for (const Report::Step& step : steps) {
+    for (const JobReport::StepReport& step : steps) {
       size +=
           step.name.size() + step.hot_key.size() + step.busy.size() + 2 * step.inputs.size() + 11;
     }
@@ -178,11 +178,11 @@ struct Complete {
     }
     return FieldError();
   }
-  bool operator==(const Complete&) const = default;
+  bool operator==(const CommitCheckpoint&) const = default;
 };
 
-struct End {
-  using Answer = Ended;
+struct EndAttempt {
+  using Answer = EndResult;
   static constexpr Verb kVerb = {
       .name = "end",
       .text = "Report the outcome of an attempt to run a job. Returns the job's new state.",
@@ -201,7 +201,7 @@ struct End {
   std::string_view pool = kDefaultPool;
   std::string_view job = {};
   Token token = {};
-  Outcome outcome = Outcome::kFinished;
+  AttemptOutcome outcome = AttemptOutcome::kFinished;
   std::string_view error = {};
   static constexpr void fields(auto& self, auto& io) {
     io("worker", self.worker, kWorkerName);
@@ -211,21 +211,21 @@ struct End {
     io("outcome", self.outcome, kOutcome);
     io("error", self.error, kError);
   }
-  bool operator==(const End&) const = default;
+  bool operator==(const EndAttempt&) const = default;
 };
 
-inline End Take::undo(const Taken& answer) const {
+inline EndAttempt LeaseJobs::undo(const LeasedJobs& answer) const {
   const Assignment& given = answer.jobs.front();
   return {.worker = worker,
           .pool = pool,
           .job = given.job,
           .token = given.token,
-          .outcome = Outcome::kReturned};
+          .outcome = AttemptOutcome::kReturned};
 }
 
 // Unregisters a worker. Other workers take over its jobs at once.
 struct Leave {
-  using Answer = Left;
+  using Answer = LeaveResult;
   static constexpr Verb kVerb = {.name = "leave",
                                  .text = "Unregister a worker. Other workers take over its jobs.",
                                  .rights = kToWork,
@@ -242,8 +242,8 @@ struct Leave {
 
 // A worker's heartbeat. The leader records it in memory, not in the Raft log. It fails with
 // not_found if the worker's lease has expired, in which case the worker has lost its jobs.
-struct Beat {
-  using Answer = Beaten;
+struct Heartbeat {
+  using Answer = HeartbeatResult;
   static constexpr bool kIsHeartbeat = true;
   static constexpr Verb kVerb = {
       .name = "beat",
@@ -257,15 +257,15 @@ struct Beat {
     io("worker", self.worker, kWorkerName);
     io("pool", self.pool, kWorkPool);
   }
-  bool operator==(const Beat&) const = default;
+  bool operator==(const Heartbeat&) const = default;
 };
 
 // The leader proposes this command to handle the timers that are due at or before `through`. It
 // renews or expires the leases of workers, and ends the retry backoff of jobs.
 struct RunDue {
-  using Answer = Ran;
+  using Answer = RunDueResult;
   Stamp through = {};
-  std::vector<HeardWorker> heard = {};
+  std::vector<LiveWorker> heard = {};
   static void fields(auto& self, auto& io) {
     io("through", self.through);
     io("heard", self.heard);

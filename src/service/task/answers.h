@@ -39,10 +39,11 @@ struct Slots {
   bool operator==(const Slots&) const = default;
 };
 
-struct Registered {
-  Sequence instance = {};  // identifies this worker process, which passes it to Take and Beat
+struct RegisterResult {
+  Sequence instance =
+      {};  // identifies this worker process, which passes it to LeaseTasks and Heartbeat
   static void fields(auto& self, auto& io) { io("instance", self.instance); }
-  bool operator==(const Registered&) const = default;
+  bool operator==(const RegisterResult&) const = default;
 };
 
 struct Lease {
@@ -61,10 +62,10 @@ struct Lease {
   bool operator==(const Lease&) const = default;
 };
 
-// The result of the requests Take and Next: the tasks that were leased to a worker. Tasks of one
-// run that were leased together have the same token. They form a batch, which the worker may
-// execute one after the other in one process.
-struct Taken {
+// The result of the requests LeaseTasks and FetchLeases: the tasks that were leased to a worker.
+// Tasks of one run that were leased together have the same token. They form a batch, which the
+// worker may execute one after the other in one process.
+struct LeaseResult {
   struct Run {
     RunNumber run = {};  // matches Attempt::run
     std::string_view name = {};
@@ -79,21 +80,21 @@ struct Taken {
   std::vector<Lease> tasks = {};
   std::vector<Run> runs = {};  // the runs that these tasks belong to, without duplicates
   // The sequence number of the worker's newest task lease. It is set only in push mode
-  // (Take::push), in which the cluster assigns tasks without being polled. The worker passes it to
-  // the query Next as a cursor, to fetch only newer leases.
+  // (LeaseTasks::push), in which the cluster assigns tasks without being polled. The worker passes
+  // it to the query FetchLeases as a cursor, to fetch only newer leases.
   Sequence last = {};
   static void fields(auto& self, auto& io) {
     io("tasks", self.tasks);
     io("runs", self.runs);
     io("last", self.last);
   }
-  bool operator==(const Taken&) const = default;
+  bool operator==(const LeaseResult&) const = default;
 };
 
-struct Returned {
+struct ReturnResult {
   uint64_t count = 0;
   static void fields(auto& self, auto& io) { io("count", self.count); }
-  bool operator==(const Returned&) const = default;
+  bool operator==(const ReturnResult&) const = default;
 };
 
 // The outcome of an attempt, as a worker reports it and as queries show it.
@@ -166,33 +167,33 @@ struct TaskResult {
   bool operator==(const TaskResult&) const = default;
 };
 
-struct Reported {
-  std::vector<Fate> fates = {};
+struct ReportResult {
+  std::vector<Disposition> fates = {};
   static void fields(auto& self, auto& io) { io("fates", self.fates); }
-  bool operator==(const Reported&) const = default;
+  bool operator==(const ReportResult&) const = default;
 };
 
-struct Drained {
+struct DrainResult {
   uint64_t running = 0;
   static void fields(auto& self, auto& io) { io("running", self.running); }
-  bool operator==(const Drained&) const = default;
+  bool operator==(const DrainResult&) const = default;
 };
 
-struct Left {
+struct LeaveResult {
   uint64_t running = 0;  // number of tasks that the worker still had
   static void fields(auto& self, auto& io) { io("running", self.running); }
-  bool operator==(const Left&) const = default;
+  bool operator==(const LeaveResult&) const = default;
 };
 
 // The response to a heartbeat. `stop` lists the attempts whose processes the worker must end.
-struct Beaten {
+struct HeartbeatResult {
   std::vector<Attempt> stop = {};
   bool draining = false;
   static void fields(auto& self, auto& io) {
     io("stop", self.stop);
     io("draining", self.draining);
   }
-  bool operator==(const Beaten&) const = default;
+  bool operator==(const HeartbeatResult&) const = default;
 };
 
 // ---- results about runs and their tasks
@@ -264,21 +265,21 @@ struct Counts {
 
 // A string that a query builds on the fly, and that the result must therefore own. All other
 // strings in results are views.
-struct Sentence {
+struct OwnedText {
   std::string text = {};
-  [[nodiscard]] static Result<Sentence> parse(std::string_view text) {
-    return Sentence{std::string(text)};
+  [[nodiscard]] static Result<OwnedText> parse(std::string_view text) {
+    return OwnedText{std::string(text)};
   }
   static void fields(auto& self, auto& io) { io("text", self.text); }
-  bool operator==(const Sentence&) const = default;
+  bool operator==(const OwnedText&) const = default;
 };
-[[nodiscard]] inline std::string text_of(const Sentence& sentence) { return sentence.text; }
+[[nodiscard]] inline std::string text_of(const OwnedText& sentence) { return sentence.text; }
 
 // One reason why tasks of a run have not started, and how many tasks it applies to.
-struct Holdup {
+struct WaitReason {
   static constexpr Rule kStuck = {
       .text = "No worker of the pool can run these tasks, so waiting does not help."};
-  Sentence why = {};
+  OwnedText why = {};
   bool is_stuck = false;
   uint64_t tasks = 0;
   static void fields(auto& self, auto& io) {
@@ -286,7 +287,7 @@ struct Holdup {
     io("stuck", self.is_stuck, kStuck);
     io("tasks", self.tasks);
   }
-  bool operator==(const Holdup&) const = default;
+  bool operator==(const WaitReason&) const = default;
 };
 
 inline constexpr Rule kCreated = {.age = "age"};
@@ -310,7 +311,7 @@ struct RunView {
   std::vector<std::string_view> unfit = {};
   // The reasons why tasks have not started. Those that need the user's action, such as a pool
   // without workers, come first.
-  std::vector<Holdup> waits = {};
+  std::vector<WaitReason> waits = {};
   static void fields(auto& self, auto& io) {
     io("name", self.name);
     io("pool", self.pool);
@@ -331,7 +332,7 @@ struct RunView {
   bool operator==(const RunView&) const = default;
 };
 
-struct Ended {
+struct WaitResult {
   bool ended = false;
   RunOutcome outcome = RunOutcome::kNone;
   Counts counts = {};
@@ -340,7 +341,7 @@ struct Ended {
     io("outcome", self.outcome);
     io("", self.counts);
   }
-  bool operator==(const Ended&) const = default;
+  bool operator==(const WaitResult&) const = default;
 };
 
 struct RunPage {
@@ -389,7 +390,7 @@ struct TaskView {
   std::vector<AttemptView> others = {};  // earlier attempts; only if the query asks for details
   std::string_view arguments = {};
   std::string_view payload = {};  // only if the query asks for payloads
-  Sentence why = {};
+  OwnedText why = {};
   Stamp retry_at = {};  // the end of the backoff before the next attempt
   static void fields(auto& self, auto& io) {
     io("task", self.task);
@@ -438,7 +439,7 @@ struct EventPage {
   bool operator==(const EventPage&) const = default;
 };
 
-struct Submitted {
+struct SubmitResult {
   static constexpr Rule kFirst = {
       .text = "The index, within the run, of the first task that this request submitted."};
   uint64_t first = 0;
@@ -449,32 +450,32 @@ struct Submitted {
     io("added", self.added);
     io("known", self.known);
   }
-  bool operator==(const Submitted&) const = default;
+  bool operator==(const SubmitResult&) const = default;
 };
 
-struct Configured {
+struct ConfigureResult {
   bool created = false;
   static void fields(auto& self, auto& io) { io("created", self.created); }
-  bool operator==(const Configured&) const = default;
+  bool operator==(const ConfigureResult&) const = default;
 };
 
-struct Cancelled {
+struct CancelResult {
   uint64_t count = 0;  // number of unfinished tasks that were cancelled
   static void fields(auto& self, auto& io) { io("count", self.count); }
-  bool operator==(const Cancelled&) const = default;
+  bool operator==(const CancelResult&) const = default;
 };
 
-struct Retried {
+struct RerunResult {
   static constexpr Rule kRun = {.text = "Name of the new run."};
   std::string_view run = {};
   static void fields(auto& self, auto& io) { io("run", self.run, kRun); }
-  bool operator==(const Retried&) const = default;
+  bool operator==(const RerunResult&) const = default;
 };
 
-struct Dropped {
+struct DropResult {
   bool removed = true;
   static void fields(auto& self, auto& io) { io("removed", self.removed); }
-  bool operator==(const Dropped&) const = default;
+  bool operator==(const DropResult&) const = default;
 };
 
 struct WorkerView {
@@ -526,7 +527,7 @@ struct WorkerPage {
 // One task in the response to Audit, which lets a client verify that each result was counted
 // exactly once. It gives two log indexes: where the task's final attempt was leased to a worker,
 // and where the verdict was recorded.
-struct Proof {
+struct AuditEntry {
   TaskNumber task = {};
   Verdict verdict = Verdict::kNone;
   Sequence token = {};    // log index of the lease; unset if the task never ran
@@ -541,14 +542,14 @@ struct Proof {
     io("tries", self.tries);
     io("superseded", self.superseded, kShownIfSet);
   }
-  bool operator==(const Proof&) const = default;
+  bool operator==(const AuditEntry&) const = default;
 };
 
-struct ProofPage {
+struct AuditPage {
   RunState state = RunState::kOpen;
   uint64_t submitted = 0;  // number of tasks in the run
   uint64_t ended = 0;      // ended tasks, according to the run's counters
-  std::vector<Proof> tasks = {};
+  std::vector<AuditEntry> tasks = {};
   bool more = false;
   static void fields(auto& self, auto& io) {
     io("state", self.state);
@@ -557,7 +558,7 @@ struct ProofPage {
     io("tasks", self.tasks);
     io("more", self.more);
   }
-  bool operator==(const ProofPage&) const = default;
+  bool operator==(const AuditPage&) const = default;
 };
 
 // The history of a test in its suite: a weighted mean of its durations, and its last results.
@@ -620,8 +621,9 @@ struct Usage {
 // The encoding of a result contains its index in this variant, so new alternatives must be
 // appended.
 using Answer =
-    std::variant<Status, Submitted, Configured, Cancelled, Dropped, Registered, Taken, Returned,
-                 Reported, Drained, Left, Ran, Beaten, RunView, Ended, RunPage, TaskPage, EventPage,
-                 WorkerPage, ProofPage, HistoryPage, Usage, Retried>;
+    std::variant<Status, SubmitResult, ConfigureResult, CancelResult, DropResult, RegisterResult,
+                 LeaseResult, ReturnResult, ReportResult, DrainResult, LeaveResult, RunDueResult,
+                 HeartbeatResult, RunView, WaitResult, RunPage, TaskPage, EventPage, WorkerPage,
+                 AuditPage, HistoryPage, Usage, RerunResult>;
 
 }  // namespace quorate::service::task

@@ -7,7 +7,7 @@
 namespace quorate::service::task {
 namespace {
 
-std::string_view worker_to_avoid(const Course& course) {
+std::string_view worker_to_avoid(const TaskStatus& course) {
   return course.tries == 0 ? std::string_view() : course.last.worker;
 }
 
@@ -36,16 +36,16 @@ Status full_of(std::string_view what) {
 
 // ---- pools, workers and runs -------------------------------------------------------------------
 
-Shape& Pool::shape_of(const Submit::Task& task) {
+RequirementClass& Pool::shape_of(const Submit::Task& task) {
   const auto [place, is_new] = shapes.try_emplace(needs_key(task));
   if (is_new) {
     place->second.key = place->first;
-    place->second.needs = parsed<Needs>(place->first);
+    place->second.needs = parsed<Requirements>(place->first);
   }
   return place->second;
 }
 
-void Pool::release(Shape& shape) {
+void Pool::release(RequirementClass& shape) {
   if (--shape.tasks == 0) {
     shapes.erase(shapes.find(shape.key));
   }
@@ -61,15 +61,15 @@ std::vector<Attempt> Worker::attempts() const {
   return all;
 }
 
-void Run::stand_in_line(const Task& task, Shape& shape) {
+void Run::stand_in_line(const Task& task, RequirementClass& shape) {
   ++pool->changes;
-  Line& line = lines[shape.key];
+  WaitQueue& line = lines[shape.key];
   const std::string_view avoided = worker_to_avoid(task.course);
   auto turns = line.find(avoided);
   if (turns == line.end()) {
-    turns = line.emplace(std::string(avoided), std::set<Turn>()).first;
+    turns = line.emplace(std::string(avoided), std::set<StartOrder>()).first;
   }
-  turns->second.insert(turns->second.end(), Turn::of(task.number, task.spec.expected));
+  turns->second.insert(turns->second.end(), StartOrder::of(task.number, task.spec.expected));
   ++record->counts.waiting;
   ++shape.waiting;
   shape.runs.insert(number);
@@ -78,10 +78,10 @@ void Run::stand_in_line(const Task& task, Shape& shape) {
   }
 }
 
-void Run::leave_line(const Task& task, Shape& shape) {
+void Run::leave_line(const Task& task, RequirementClass& shape) {
   const auto line = lines.find(shape.key);
   const auto turns = line->second.find(worker_to_avoid(task.course));
-  turns->second.erase(Turn::of(task.number, task.spec.expected));
+  turns->second.erase(StartOrder::of(task.number, task.spec.expected));
   if (turns->second.empty()) {
     line->second.erase(turns);
   }
@@ -126,7 +126,7 @@ void Run::charge(const Submit::Task& task, Duration worked, Duration before) {
 
 // Records that a task is running on a worker. The tasks of a batch share one process, so only the
 // first task reserves resources. vacate() releases the resources when the last task ends.
-void Run::occupy(TaskNumber task, const Try& attempt, const Shape& shape) {
+void Run::occupy(TaskNumber task, const AttemptRecord& attempt, const RequirementClass& shape) {
   Worker& worker = pool->workers.find(attempt.worker)->second;
   Batch& batch = worker.batches[{number, attempt.token}];
   ++worker.task_count;
@@ -140,7 +140,7 @@ void Run::occupy(TaskNumber task, const Try& attempt, const Shape& shape) {
   batch.tasks.insert(task);
 }
 
-void Run::vacate(TaskNumber task, const Try& attempt) {
+void Run::vacate(TaskNumber task, const AttemptRecord& attempt) {
   Worker& worker = pool->workers.find(attempt.worker)->second;
   const auto batch = worker.batches.find({number, attempt.token});
   --worker.task_count;
@@ -149,7 +149,7 @@ void Run::vacate(TaskNumber task, const Try& attempt) {
     return;
   }
   ++pool->changes;
-  const Needs& needs = batch->second.shape->needs;
+  const Requirements& needs = batch->second.shape->needs;
   pool->use(worker, worker.cpu_used - needs.cpu);
   worker.release(needs);
   for (const std::string_view lock : needs.locks) {
@@ -204,7 +204,7 @@ std::optional<TaskNumber> Run::next_to_end() const {
 
 // ---- finding -----------------------------------------------------------------------------------
 
-const Pool* Book::find_pool(std::string_view name) const {
+const Pool* SchedulerIndex::find_pool(std::string_view name) const {
   const auto found = pools_.find(name);
   if (found == pools_.end()) {
     return nullptr;
@@ -212,7 +212,7 @@ const Pool* Book::find_pool(std::string_view name) const {
   return &found->second;
 }
 
-const Run* Book::find_run(std::string_view pool, std::string_view name) const {
+const Run* SchedulerIndex::find_run(std::string_view pool, std::string_view name) const {
   const Pool* const home = find_pool(pool);
   if (home == nullptr) {
     return nullptr;
@@ -224,7 +224,7 @@ const Run* Book::find_run(std::string_view pool, std::string_view name) const {
   return &runs_.at(found->second);
 }
 
-const Worker* Book::find_worker(std::string_view pool, std::string_view name) const {
+const Worker* SchedulerIndex::find_worker(std::string_view pool, std::string_view name) const {
   const Pool* const home = find_pool(pool);
   if (home == nullptr) {
     return nullptr;
@@ -236,11 +236,11 @@ const Worker* Book::find_worker(std::string_view pool, std::string_view name) co
   return &found->second;
 }
 
-Run* Book::find_run(std::string_view pool, std::string_view name) {
+Run* SchedulerIndex::find_run(std::string_view pool, std::string_view name) {
   return const_cast<Run*>(std::as_const(*this).find_run(pool, name));
 }
 
-Run* Book::find_run(RunNumber number) {
+Run* SchedulerIndex::find_run(RunNumber number) {
   const auto found = runs_.find(number);
   if (found == runs_.end()) {
     return nullptr;
@@ -248,12 +248,12 @@ Run* Book::find_run(RunNumber number) {
   return &found->second;
 }
 
-Worker* Book::find_worker(std::string_view pool, std::string_view name) {
+Worker* SchedulerIndex::find_worker(std::string_view pool, std::string_view name) {
   return const_cast<Worker*>(std::as_const(*this).find_worker(pool, name));
 }
 
-Result<const Worker*> Book::find_instance(std::string_view pool, std::string_view name,
-                                          Sequence instance) const {
+Result<const Worker*> SchedulerIndex::find_instance(std::string_view pool, std::string_view name,
+                                                    Sequence instance) const {
   const Worker* const worker = find_worker(pool, name);
   if (worker == nullptr) {
     return no_such_worker();
@@ -265,41 +265,41 @@ Result<const Worker*> Book::find_instance(std::string_view pool, std::string_vie
   return worker;
 }
 
-bool Book::has_run(std::string_view pool, RunNumber number) const {
+bool SchedulerIndex::has_run(std::string_view pool, RunNumber number) const {
   const auto found = runs_.find(number);
   return found != runs_.end() && found->second.pool->name == pool;
 }
 
-Task Book::task_of(const Run& run, TaskNumber number) const {
-  const auto spec = table_.find(task_key(run.number, number, Part::kSpec));
+Task SchedulerIndex::task_of(const Run& run, TaskNumber number) const {
+  const auto spec = table_.find(task_key(run.number, number, TaskRecordKind::kSpec));
   ASSERT(spec.has_value());
   return {number, parsed<Submit::Task>(*spec), course_of(run.number, number)};
 }
 
-Course Book::course_of(RunNumber run, TaskNumber number) const {
-  const auto course = table_.find(task_key(run, number, Part::kCourse));
+TaskStatus SchedulerIndex::course_of(RunNumber run, TaskNumber number) const {
+  const auto course = table_.find(task_key(run, number, TaskRecordKind::kCourse));
   if (!course.has_value()) {
-    return Course();
+    return TaskStatus();
   }
-  return parsed<Course>(*course);
+  return parsed<TaskStatus>(*course);
 }
 
 // ---- changing ----------------------------------------------------------------------------------
 
-Pool& Book::pool_of(std::string_view name) {
+Pool& SchedulerIndex::pool_of(std::string_view name) {
   const auto place = pools_.try_emplace(std::string(name)).first;
   place->second.name = place->first;
   return place->second;
 }
 
-void Book::forget_if_unused(Pool& pool) {
+void SchedulerIndex::forget_if_unused(Pool& pool) {
   if (pool.runs == 0 && pool.workers.empty()) {
     pools_.erase(pools_.find(pool.name));
   }
 }
 
-Result<Run*> Book::find_or_make(std::string_view pool, std::string_view name,
-                                const ApplyContext& context) {
+Result<Run*> SchedulerIndex::find_or_make(std::string_view pool, std::string_view name,
+                                          const ApplyContext& context) {
   if (Run* const found = find_run(pool, name)) {
     return found;
   }
@@ -313,7 +313,7 @@ Result<Run*> Book::find_or_make(std::string_view pool, std::string_view name,
   return &run;
 }
 
-Run& Book::add_run(RunNumber number, const RunRecord& record) {
+Run& SchedulerIndex::add_run(RunNumber number, const RunRecord& record) {
   Run& run = runs_[number];
   run.number = number;
   run.pool = &pool_of(record.pool);
@@ -322,7 +322,7 @@ Run& Book::add_run(RunNumber number, const RunRecord& record) {
   return run;
 }
 
-Worker& Book::find_or_make_worker(std::string_view pool, std::string_view name) {
+Worker& SchedulerIndex::find_or_make_worker(std::string_view pool, std::string_view name) {
   Pool& home = pool_of(pool);
   const auto [place, is_new] = home.workers.try_emplace(std::string(name));
   place->second.name = place->first;
@@ -333,7 +333,7 @@ Worker& Book::find_or_make_worker(std::string_view pool, std::string_view name) 
   return place->second;
 }
 
-void Book::forget(Run& run) {
+void SchedulerIndex::forget(Run& run) {
   table_.erase(run_key(Kind::kRun, run.number));
   std::erase(touched_runs_, &run);
   Pool& pool = *run.pool;
@@ -342,7 +342,7 @@ void Book::forget(Run& run) {
   forget_if_unused(pool);
 }
 
-void Book::forget(Worker& worker) {
+void SchedulerIndex::forget(Worker& worker) {
   Pool& pool = *worker.pool;
   table_.erase(worker_key(pool.name, worker.name));
   std::erase(touched_workers_, &worker);
@@ -354,19 +354,19 @@ void Book::forget(Worker& worker) {
   forget_if_unused(pool);
 }
 
-void Book::touch(Run& run) {
+void SchedulerIndex::touch(Run& run) {
   if (!std::exchange(run.is_touched, true)) {
     touched_runs_.push_back(&run);
   }
 }
 
-void Book::touch(Worker& worker) {
+void SchedulerIndex::touch(Worker& worker) {
   if (!std::exchange(worker.is_touched, true)) {
     touched_workers_.push_back(&worker);
   }
 }
 
-void Book::save(std::string_view hand) {
+void SchedulerIndex::save(std::string_view hand) {
   for (Run* const run : touched_runs_) {
     run->is_touched = false;
     table_.put(run_key(Kind::kRun, run->number), encoded(*run->record));
@@ -386,19 +386,19 @@ void Book::save(std::string_view hand) {
 
 // ---- restoring ---------------------------------------------------------------------------------
 
-void Book::clear() {
+void SchedulerIndex::clear() {
   pools_.clear();
   runs_.clear();
   totals_ = {};
   workers_ = 0;
 }
 
-void Book::restore(const Totals& totals) {
+void SchedulerIndex::restore(const Totals& totals) {
   totals_ = totals;
   totals_.hand = {};  // the view would dangle: it points into the snapshot data
 }
 
-bool Book::restore(const KeyParts& parts, std::string_view record) {
+bool SchedulerIndex::restore(const KeyParts& parts, std::string_view record) {
   if (parts.kind == Kind::kRun) {
     return restore_run(parts.run, record);
   }
@@ -416,9 +416,9 @@ bool Book::restore(const KeyParts& parts, std::string_view record) {
 
 // The task counts of the run are reset here, because they are counted again as each task is
 // restored.
-bool Book::restore_run(RunNumber number, std::string_view record) {
+bool SchedulerIndex::restore_run(RunNumber number, std::string_view record) {
   RunRecord stored;
-  if (!read_value(record, stored) || stored.settings.priority > Plan::kPriority.max ||
+  if (!read_value(record, stored) || stored.settings.priority > SettingsUpdate::kPriority.max ||
       stored.settings.weight == 0 || stored.pool.empty()) {
     return false;
   }
@@ -432,7 +432,7 @@ bool Book::restore_run(RunNumber number, std::string_view record) {
 
 // ---- invariants --------------------------------------------------------------------------------
 
-std::string Book::describe() const {
+std::string SchedulerIndex::describe() const {
   std::string text;
   const auto add = [&text](const auto&... numbers) { describe_numbers(text, numbers...); };
   const auto add_all = [&text](char mark, const auto& tasks) { describe_tasks(text, mark, tasks); };
@@ -445,7 +445,7 @@ std::string Book::describe() const {
     for (const std::string& lock : pool.locks) {
       text += lock;
     }
-    for (const RunTurn& turn : pool.order) {
+    for (const RunOrder& turn : pool.order) {
       add(turn.rank, turn.served, turn.run.value());
     }
     for (const auto& [name, worker] : pool.workers) {
@@ -471,7 +471,7 @@ std::string Book::describe() const {
     for (const auto& [key, line] : run.lines) {
       for (const auto& [avoided, turns] : line) {
         text.append(key).append(avoided);
-        for (const Turn& turn : turns) {
+        for (const StartOrder& turn : turns) {
           add(turn.is_known, turn.haste, turn.task.value());
         }
       }
@@ -500,7 +500,7 @@ std::string Book::describe() const {
   return text;
 }
 
-void Book::check_invariants() const {
+void SchedulerIndex::check_invariants() const {
   ASSERT(touched_runs_.empty() && touched_workers_.empty() && !totals_touched_);
   for (const auto& [pool_name, pool] : pools_) {
     for (const auto& [name, worker] : pool.workers) {
@@ -512,7 +512,7 @@ void Book::check_invariants() const {
 
 // Returns an estimate, in constant time. kNodeBytes is the assumed overhead of one map or set node,
 // and a task is in about as many sets as it has records.
-size_t Book::memory_bytes() const {
+size_t SchedulerIndex::memory_bytes() const {
   constexpr size_t kNodeBytes = 64;
   return workers_ * sizeof(Worker) + runs_.size() * (sizeof(Run) + 4 * kNodeBytes) +
          table_.size() * kNodeBytes;

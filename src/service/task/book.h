@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// Book: the in-memory pools, runs and workers of the task machine, including the waiting tasks of
-// each run and the running tasks of each worker. All of it is derived from the records in the
-// table, and is rebuilt when a snapshot is restored.
+// SchedulerIndex: the in-memory pools, runs and workers of the task machine, including the waiting
+// tasks of each run and the running tasks of each worker. All of it is derived from the records in
+// the table, and is rebuilt when a snapshot is restored.
 //
 // Commands modify the records of runs and workers in the book and call touch(). At the end of the
 // command, save() writes each touched record to the table once.
@@ -27,10 +27,10 @@
 
 namespace quorate::service::task {
 
-// Needs: what a task requires of its worker, and its family (tasks of one family may share a
+// Requirements: what a task requires of its worker, and its family (tasks of one family may share a
 // process). Most tasks of a run have the same needs, so the scheduler compares a worker with a few
-// distinct Needs instead of with every task.
-struct Needs {
+// distinct Requirements instead of with every task.
+struct Requirements {
   std::string_view family = {};
   uint64_t cpu = 1;
   uint64_t memory = 0;
@@ -50,49 +50,49 @@ struct Needs {
 };
 
 [[nodiscard]] inline std::string needs_key(const Submit::Task& task) {
-  return encoded(
-      Needs{task.family, task.cpu, task.memory, task.slots, task.locks, task.labels, task.alone});
+  return encoded(Requirements{task.family, task.cpu, task.memory, task.slots, task.locks,
+                              task.labels, task.alone});
 }
 
 // A task as read from the table. Its views are valid until the table changes.
 struct Task {
   TaskNumber number = {};
   Submit::Task spec = {};
-  Course course = {};
+  TaskStatus course = {};
 };
 
-// Shape: one distinct set of Needs, shared by all tasks of a pool that have these needs. It is
+// One distinct set of Requirements, shared by all tasks of a pool that have these needs. It is
 // deleted when the last of those tasks has finished.
-struct Shape {
+struct RequirementClass {
   std::string_view key = {};  // the encoded needs; `needs` points into it
-  Needs needs = {};
+  Requirements needs = {};
   // Reference count: unfinished tasks, and aborted attempts whose processes have not exited yet.
   uint64_t tasks = 0;
   uint64_t waiting = 0;
   std::set<RunNumber> runs = {};  // the runs of the waiting tasks
 };
 
-// Turn: the order in which the waiting tasks of a run start. The longest go first, so that no long
+// The order in which the waiting tasks of a run start. The longest go first, so that no long
 // task is left for the end. Tasks of unknown duration precede all others, since they may be long.
-struct Turn {
+struct StartOrder {
   bool is_known = false;
   uint64_t haste = 0;  // bitwise NOT of the duration, so that longer tasks sort first
   TaskNumber task = {};
-  [[nodiscard]] static Turn of(TaskNumber task, Duration expected) {
+  [[nodiscard]] static StartOrder of(TaskNumber task, Duration expected) {
     return {expected > Duration(), ~static_cast<uint64_t>(expected.micros()), task};
   }
-  auto operator<=>(const Turn&) const = default;
+  auto operator<=>(const StartOrder&) const = default;
 };
 
-// The waiting tasks that belong to the same run and have the same requirements (Needs). The key is
-// the name of the worker that last ran the task, because a retry should avoid that worker. Tasks
-// that have not run yet have the empty key.
-using Line = std::map<std::string, std::set<Turn>, std::less<>>;
+// The waiting tasks that belong to the same run and have the same requirements (Requirements). The
+// key is the name of the worker that last ran the task, because a retry should avoid that worker.
+// Tasks that have not run yet have the empty key.
+using WaitQueue = std::map<std::string, std::set<StartOrder>, std::less<>>;
 
-// Follower: a task that depends on another task. `needs_success` is a copy from the dependent
+// A task that depends on another task. `needs_success` is a copy from the dependent
 // task's record. Without the copy, that record would be decoded each time a dependency ends, which
 // would take minutes in a run with a thousand dependencies per task.
-struct Follower {
+struct Dependent {
   TaskNumber task = {};
   bool needs_success = false;
 };
@@ -103,18 +103,18 @@ struct Run {
   RunNumber number = {};
   Pool* pool = nullptr;
   OwnedVerb<RunRecord> record{RunRecord()};
-  std::map<std::string_view, Line> lines = {};  // the waiting tasks, by Shape::key
-  uint64_t waiting = 0;                         // tasks in `lines`
+  std::map<std::string_view, WaitQueue> lines = {};  // the waiting tasks, by RequirementClass::key
+  uint64_t waiting = 0;                              // tasks in `lines`
   std::set<TaskNumber> running = {};
   std::set<TaskNumber> delayed = {};
   // For each blocked task, the number of its dependencies that have not ended.
   std::map<TaskNumber, uint64_t> blocked = {};
   // For each unfinished task, the tasks that depend on it. Cancelled dependents stay in the list.
-  std::map<TaskNumber, std::vector<Follower>> followers = {};
+  std::map<TaskNumber, std::vector<Dependent>> followers = {};
   // Tasks that will not run, because a required dependency has failed.
   std::set<TaskNumber> doomed = {};
   // The tasks that have ended, keyed by the sequence number of their last change. This index serves
-  // the Events query.
+  // the ListEvents query.
   std::map<Sequence, TaskNumber> ended = {};
   std::map<Sequence, TaskNumber> changed = {};  // like `ended`, for unfinished tasks
   // Attempts (task and token) that were cancelled or timed out, but whose processes may still be
@@ -123,9 +123,9 @@ struct Run {
   // The workers that have declared themselves unable to execute this run's tasks. The key is the
   // worker's name, and the value is the id of the worker process that said so.
   std::map<std::string, Sequence, std::less<>> unfit = {};
-  // The run has up to two timers in the timer queue (Due): one at `deadline`, and one for pending
-  // cleanup if `has_work` is set. They are recorded here so that Runs::schedule() can remove them
-  // when they are outdated.
+  // The run has up to two timers in the timer queue (DeadlineQueue): one at `deadline`, and one for
+  // pending cleanup if `has_work` is set. They are recorded here so that RunLifecycle::schedule()
+  // can remove them when they are outdated.
   Stamp deadline = Stamp::never();
   bool has_work = false;
   bool stands = false;  // true while the run is in the scheduling queue (Pool::order)
@@ -133,8 +133,8 @@ struct Run {
 
   // stand_in_line() adds a task to the run's queues of waiting tasks (`lines`), and leave_line()
   // removes the task. Run's methods never change the table, so the views in `task` stay valid.
-  void stand_in_line(const Task& task, Shape& shape);
-  void leave_line(const Task& task, Shape& shape);
+  void stand_in_line(const Task& task, RequirementClass& shape);
+  void leave_line(const Task& task, RequirementClass& shape);
   // stand() adds the run to the scheduling queue (Pool::order), and stand_down() removes it. The
   // queue is sorted by priority and by used worker time (`served`), so remove the run before
   // changing either.
@@ -145,10 +145,10 @@ struct Run {
   // `before`, which is subtracted.
   void charge(const Submit::Task& task, Duration worked, Duration before);
   // occupy() reserves the worker resources and the locks of an attempt; vacate() releases them.
-  void occupy(TaskNumber task, const Try& attempt, const Shape& shape);
-  void vacate(TaskNumber task, const Try& attempt);
-  // Ends the run early with this outcome, unless it has an outcome already. Runs::work() then
-  // cancels the remaining tasks. `reason` is the text that a client gave for cancelling.
+  void occupy(TaskNumber task, const AttemptRecord& attempt, const RequirementClass& shape);
+  void vacate(TaskNumber task, const AttemptRecord& attempt);
+  // Ends the run early with this outcome, unless it has an outcome already. RunLifecycle::work()
+  // then cancels the remaining tasks. `reason` is the text that a client gave for cancelling.
   void stop(RunOutcome outcome, std::string_view reason = {});
   // Returns the run's next sequence number, to be used as an attempt token or as an event id.
   [[nodiscard]] Sequence next_sequence(const ApplyContext& context);
@@ -156,7 +156,9 @@ struct Run {
   // required dependency has failed or, once the run has been stopped, any unfinished task.
   [[nodiscard]] std::optional<TaskNumber> next_to_end() const;
   // The sort key for the priority: a higher priority has a smaller rank.
-  [[nodiscard]] uint64_t rank() const { return Plan::kPriority.max - record->settings.priority; }
+  [[nodiscard]] uint64_t rank() const {
+    return SettingsUpdate::kPriority.max - record->settings.priority;
+  }
 };
 
 // Caps a task's duration at two hours, so that the sums over all tasks of a run cannot overflow.
@@ -171,18 +173,18 @@ struct Run {
 // Batch: tasks that a worker has leased together, under the same attempt token. They run in one
 // process, so the whole batch reserves only the resources of a single task.
 struct Batch {
-  const Shape* shape = nullptr;
-  uint64_t lease = 0;  // counts the leases granted to this worker; see Try::lease
+  const RequirementClass* shape = nullptr;
+  uint64_t lease = 0;  // counts the leases granted to this worker; see AttemptRecord::lease
   std::set<TaskNumber> tasks = {};
 };
 
-// Room: the sort key for workers in push mode, to which the cluster assigns tasks without being
+// The sort key for workers in push mode, to which the cluster assigns tasks without being
 // asked. The worker with the most free processors gets tasks first.
-struct Room {
+struct FreeCapacityKey {
   // Bitwise NOT of the number of free processors, so that the idlest worker sorts first.
   uint64_t busy = 0;
   std::string_view worker = {};
-  auto operator<=>(const Room&) const = default;
+  auto operator<=>(const FreeCapacityKey&) const = default;
 };
 
 struct Worker {
@@ -200,7 +202,7 @@ struct Worker {
 
   // reserve() and release() track the use of memory and named resources. Pool::use() tracks
   // processors.
-  void reserve(const Needs& needs) {
+  void reserve(const Requirements& needs) {
     memory_used += needs.memory;
     for (const Slots& slots : needs.slots) {
       if (slots.count != 0) {
@@ -208,7 +210,7 @@ struct Worker {
       }
     }
   }
-  void release(const Needs& needs) {
+  void release(const Requirements& needs) {
     memory_used -= needs.memory;
     for (const Slots& slots : needs.slots) {
       const auto used = slots_used.find(slots.name);
@@ -219,7 +221,7 @@ struct Worker {
   }
 
   [[nodiscard]] uint64_t cpu_free() const { return record->cpu - std::min(record->cpu, cpu_used); }
-  [[nodiscard]] Room room() const { return {~cpu_free(), name}; }
+  [[nodiscard]] FreeCapacityKey room() const { return {~cpu_free(), name}; }
   // attempts() and running() include cancelled attempts whose processes have not exited yet.
   [[nodiscard]] std::vector<Attempt> attempts() const;
   [[nodiscard]] uint64_t running() const { return task_count; }
@@ -227,11 +229,11 @@ struct Worker {
 
 // The sort key that decides which run of a pool gets the next free worker. Runs are ordered by
 // priority, highest first, and then by used worker time divided by weight, lowest first.
-struct RunTurn {
+struct RunOrder {
   uint64_t rank = 0;  // Run::rank()
   uint64_t served = 0;
   RunNumber run = {};
-  auto operator<=>(const RunTurn&) const = default;
+  auto operator<=>(const RunOrder&) const = default;
 };
 
 struct Pool {
@@ -239,10 +241,11 @@ struct Pool {
   std::map<std::string, Worker, std::less<>> workers = {};
   // The runs by name, except those that were dropped.
   std::map<std::string, RunNumber, std::less<>> names = {};
-  std::map<std::string, Shape, std::less<>> shapes = {};
+  std::map<std::string, RequirementClass, std::less<>> shapes = {};
   std::set<std::string, std::less<>> locks = {};  // the locks that running tasks hold
-  std::set<RunTurn> order = {};                   // runs with waiting tasks, in scheduling order
-  std::set<Room> rooms = {};  // workers in push mode (Take::push), the least busy first
+  std::set<RunOrder> order = {};                  // runs with waiting tasks, in scheduling order
+  std::set<FreeCapacityKey> rooms =
+      {};  // workers in push mode (LeaseTasks::push), the least busy first
   // Incremented on every change that could make a task available to an idle worker. This
   // invalidates the cached results of may_have_work().
   uint64_t changes = 1;
@@ -252,8 +255,8 @@ struct Pool {
   // Tasks with the same resource requirements share one reference-counted entry of `shapes`.
   // shape_of() finds or adds the task's entry. release() drops a reference, and removes the entry
   // when no reference is left.
-  [[nodiscard]] Shape& shape_of(const Submit::Task& task);
-  void release(Shape& shape);
+  [[nodiscard]] RequirementClass& shape_of(const Submit::Task& task);
+  void release(RequirementClass& shape);
   // Sets how many processors the tasks of a worker use.
   void use(Worker& worker, uint64_t cpu_used) {
     rooms.erase(worker.room());
@@ -271,12 +274,12 @@ struct Pool {
 
 // Holds all pools, runs and workers of a group. The find functions that return a plain pointer
 // return null if the object does not exist.
-class Book {
+class SchedulerIndex {
  public:
   using Pools = std::map<std::string, Pool, std::less<>>;
 
   // `bytes_max` limits the size of the table. It must be equal on all replicas.
-  Book(Table& table, uint64_t bytes_max) : table_(table), bytes_max_(bytes_max) {}
+  SchedulerIndex(Table& table, uint64_t bytes_max) : table_(table), bytes_max_(bytes_max) {}
 
   [[nodiscard]] Result<Run*> find_or_make(std::string_view pool, std::string_view name,
                                           const ApplyContext& context);
@@ -294,7 +297,7 @@ class Book {
     return totals_;
   }
   // Writes all dirty records to the table. `hand` is the cursor for evicting old test histories
-  // (Suites::hand()); it is saved in the Totals record.
+  // (SuiteHistory::hand()); it is saved in the Totals record.
   void save(std::string_view hand);
   void bump_wake_count() { ++wake_count_; }
 
@@ -319,7 +322,7 @@ class Book {
   [[nodiscard]] const Pool* find_pool(std::string_view name) const;
   // REQUIRES: the run has the task.
   [[nodiscard]] Task task_of(const Run& run, TaskNumber number) const;
-  [[nodiscard]] Course course_of(RunNumber run, TaskNumber number) const;
+  [[nodiscard]] TaskStatus course_of(RunNumber run, TaskNumber number) const;
   // True if the attempt was cancelled or timed out, but its process may still be running. REQUIRES:
   // the run exists.
   [[nodiscard]] bool is_stopping(const Attempt& attempt) const {
@@ -335,7 +338,7 @@ class Book {
   [[nodiscard]] size_t workers() const { return workers_; }
   [[nodiscard]] uint64_t wake_count() const { return wake_count_; }
   [[nodiscard]] state::YieldCounter& yields() const { return yields_; }
-  // Returns all derived state as text, so that two Book objects can be compared.
+  // Returns all derived state as text, so that two SchedulerIndex objects can be compared.
   [[nodiscard]] std::string describe() const;
   void check_invariants() const;
   [[nodiscard]] size_t memory_bytes() const;

@@ -13,7 +13,7 @@ class TaskBook : public ::testing::Test {
   task::Run& make(std::string_view name) { return **book.find_or_make("p", name, {}); }
 
   Table table;
-  Book book{table, 1'000};
+  SchedulerIndex book{table, 1'000};
 };
 
 TEST_F(TaskBook, records_reach_the_table_only_when_they_are_saved) {

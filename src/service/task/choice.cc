@@ -39,7 +39,7 @@ constexpr uint64_t kQuickSearchStepsMax = 1'000;
 
 // Returns the cost of could_fit() and fits_now(), which compare each name that a task needs with
 // each name that the worker has.
-uint64_t fit_steps(const Worker& worker, const Needs& needs) {
+uint64_t fit_steps(const Worker& worker, const Requirements& needs) {
   constexpr uint64_t kComparisonsPerStep = 8;
   const uint64_t comparisons = (needs.labels.size() + 1) * worker.record->labels.size() +
                                needs.slots.size() * worker.record->slots.size() * 2;
@@ -48,9 +48,10 @@ uint64_t fit_steps(const Worker& worker, const Needs& needs) {
 
 // A shape is a distinct set of task requirements, which many runs may share. The search first finds
 // the shapes that the worker satisfies, so that each is checked once instead of once per run.
-class Search {
+class CandidateSearch {
  public:
-  Search(const Book& book, const Worker& worker, uint64_t& steps, uint64_t steps_max)
+  CandidateSearch(const SchedulerIndex& book, const Worker& worker, uint64_t& steps,
+                  uint64_t steps_max)
       : book_(book), pool_(*worker.pool), worker_(worker), steps_(steps), steps_max_(steps_max) {
     if (worker.record->draining || pool_.order.empty()) {
       return;
@@ -65,7 +66,7 @@ class Search {
     }
   }
 
-  [[nodiscard]] std::optional<Choice> first() {
+  [[nodiscard]] std::optional<ChosenTask> first() {
     if (fitting_.empty()) {
       return std::nullopt;
     }
@@ -75,7 +76,7 @@ class Search {
     auto turn = std::next(pool_.order.begin(), static_cast<ptrdiff_t>(skipped));
     count(skipped / 4);
     for (size_t left = pool_.order.size(); left > 0; --left) {
-      if (const std::optional<Choice> choice = first_in(book_.runs().at(turn->run))) {
+      if (const std::optional<ChosenTask> choice = first_in(book_.runs().at(turn->run))) {
         return choice;
       }
       turn = std::next(turn) == pool_.order.end() ? pool_.order.begin() : std::next(turn);
@@ -102,7 +103,7 @@ class Search {
 
   [[nodiscard]] bool is_exhausted() const { return steps_ >= steps_max_; }
 
-  [[nodiscard]] bool has_task_in(const Run& run, const Shape& shape) {
+  [[nodiscard]] bool has_task_in(const Run& run, const RequirementClass& shape) {
     return run.stands && !is_unfit(run, worker_) &&
            std::ranges::any_of(run.lines.at(shape.key),
                                [&](const auto& turns) { return may_try(run, shape, turns.first); });
@@ -110,7 +111,8 @@ class Search {
 
   // A failed task is retried on the same worker only if the search finds no other that could run
   // it.
-  [[nodiscard]] bool may_try(const Run& run, const Shape& shape, std::string_view avoided) {
+  [[nodiscard]] bool may_try(const Run& run, const RequirementClass& shape,
+                             std::string_view avoided) {
     count(1);
     size_t left = avoided == worker_.name ? limits::kTaskOthersSeenMax : 0;
     for (auto at = pool_.workers.begin(); at != pool_.workers.end() && left > 0 && !is_exhausted();
@@ -125,9 +127,9 @@ class Search {
     return true;
   }
 
-  [[nodiscard]] std::optional<Choice> first_in(const Run& run) {
-    std::optional<Turn> first;
-    Choice choice = {.run = run.number};
+  [[nodiscard]] std::optional<ChosenTask> first_in(const Run& run) {
+    std::optional<StartOrder> first;
+    ChosenTask choice = {.run = run.number};
     for (const auto& [key, line] : run.lines) {
       count(2);
       const auto found = fitting_.find(key);
@@ -148,19 +150,19 @@ class Search {
     return choice;
   }
 
-  const Book& book_;
+  const SchedulerIndex& book_;
   const Pool& pool_;
   const Worker& worker_;
   uint64_t& steps_;
   const uint64_t steps_max_;
-  std::map<std::string_view, const Shape*> fitting_;
+  std::map<std::string_view, const RequirementClass*> fitting_;
 };
 
 }  // namespace
 
-std::optional<Choice> choose(const Book& book, const Worker& worker, uint64_t& steps,
-                             uint64_t steps_max) {
-  const std::optional<Choice> choice = Search(book, worker, steps, steps_max).first();
+std::optional<ChosenTask> choose(const SchedulerIndex& book, const Worker& worker, uint64_t& steps,
+                                 uint64_t steps_max) {
+  const std::optional<ChosenTask> choice = CandidateSearch(book, worker, steps, steps_max).first();
   if (!choice.has_value() && steps < steps_max) {
     worker.idle_at = worker.pool->changes;
   }
@@ -169,26 +171,26 @@ std::optional<Choice> choose(const Book& book, const Worker& worker, uint64_t& s
 
 // Thousands of idle workers may be checked after each log entry, so a negative result is cached
 // until the pool changes. A search that is too long for this function is left to the worker's next
-// Take command, which can yield, and which caches its result too.
-bool may_have_work(const Book& book, const Worker& worker) {
+// LeaseTasks command, which can yield, and which caches its result too.
+bool may_have_work(const SchedulerIndex& book, const Worker& worker) {
   if (worker.idle_at == worker.pool->changes) {
     return false;
   }
   uint64_t steps = 0;
-  const bool may_have = Search(book, worker, steps, kQuickSearchStepsMax).may_have_any();
+  const bool may_have = CandidateSearch(book, worker, steps, kQuickSearchStepsMax).may_have_any();
   worker.idle_at = may_have ? 0 : worker.pool->changes;
   return may_have;
 }
 
 // Builds a batch from the chosen task and the tasks that follow it in the run. Consecutive tasks
 // tend to share expensive setup.
-std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t max) {
+std::vector<TaskNumber> batch_of(const SchedulerIndex& book, const ChosenTask& choice, size_t max) {
   std::vector<TaskNumber> batch = {choice.task};
   if (choice.shape->needs.family.empty() || !choice.is_fresh) {
     return batch;
   }
   const Run& run = book.runs().at(choice.run);
-  const std::set<Turn>& line = run.lines.find(choice.shape->key)->second.find("")->second;
+  const std::set<StartOrder>& line = run.lines.find(choice.shape->key)->second.find("")->second;
   const uint64_t shares = kShares * std::max<uint64_t>(run.pool->cpu, 1);
   const Duration longest = std::clamp(run.record->expected_left / static_cast<int64_t>(shares),
                                       kBatchLeast, kBatchDurationMax);
@@ -209,22 +211,23 @@ std::vector<TaskNumber> batch_of(const Book& book, const Choice& choice, size_t 
         unknown > unknown_max) {
       break;
     }
-    if (line.contains(Turn::of(next, task.expected))) {
+    if (line.contains(StartOrder::of(next, task.expected))) {
       batch.push_back(next);
     }
   }
   return batch;
 }
 
-size_t leased_bytes(const Book& book, const Attempt& attempt, std::set<RunNumber>& runs) {
-  const size_t bytes = book.table().find(task_key(attempt.run, attempt.task, Part::kSpec))->size();
+size_t leased_bytes(const SchedulerIndex& book, const Attempt& attempt, std::set<RunNumber>& runs) {
+  const size_t bytes =
+      book.table().find(task_key(attempt.run, attempt.task, TaskRecordKind::kSpec))->size();
   if (runs.insert(attempt.run).second) {
     return bytes + book.table().find(run_key(Kind::kShared, attempt.run)).value_or("").size();
   }
   return bytes;
 }
 
-NewLeases leased_after(const Book& book, const Worker& worker, Sequence after) {
+NewLeases leased_after(const SchedulerIndex& book, const Worker& worker, Sequence after) {
   std::map<uint64_t, std::pair<RunNumber, Sequence>> fresh;
   for (const auto& [key, batch] : worker.batches) {
     if (batch.lease > after.value()) {
@@ -249,8 +252,8 @@ NewLeases leased_after(const Book& book, const Worker& worker, Sequence after) {
   return leased;
 }
 
-Taken taken_of(const Book& book, const NewLeases& leases) {
-  Taken taken{.last = Sequence(leases.last)};
+LeaseResult taken_of(const SchedulerIndex& book, const NewLeases& leases) {
+  LeaseResult taken{.last = Sequence(leases.last)};
   std::set<RunNumber> seen;
   for (const Attempt& attempt : leases.tasks) {
     const Run& run = book.runs().at(attempt.run);

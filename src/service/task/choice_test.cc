@@ -11,7 +11,7 @@ namespace {
 class TaskChoice : public TaskParts {
  protected:
   TaskNumber chosen_for(const Worker& one) {
-    return choose(book, one, steps).value_or(Choice()).task;
+    return choose(book, one, steps).value_or(ChosenTask()).task;
   }
 
   uint64_t steps = 0;
@@ -31,7 +31,7 @@ TEST_F(TaskChoice, tasks_of_unknown_duration_go_first_and_then_the_longest_that_
 
 TEST_F(TaskChoice, a_task_returns_to_the_worker_on_which_it_failed_only_if_no_other_could_run_it) {
   const TaskNumber task = add(run, {.retries = 1});
-  EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Fate::kRepeated);
+  EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Disposition::kRepeated);
   EXPECT_EQ(chosen_for(worker), task);
   Worker& other = make_worker("v", 1);
   EXPECT_EQ(chosen_for(worker), TaskNumber());
@@ -53,7 +53,7 @@ TEST_F(TaskChoice, a_batch_contains_tasks_of_only_one_family) {
   for (const std::string_view family : {"a", "a", "a", "b", "a"}) {
     add(run, {.family = family, .expected = Duration::millis(1)});
   }
-  const Choice choice = *choose(book, worker, steps);
+  const ChosenTask choice = *choose(book, worker, steps);
   EXPECT_EQ(batch_of(book, choice, 10).size(), 3u);
   EXPECT_EQ(batch_of(book, choice, 2).size(), 2u);
 }
@@ -65,7 +65,7 @@ TEST_F(TaskChoice, new_leases_exclude_known_and_cancelled_attempts) {
   const Attempt fresh = lease(run, add(run, {.name = "fresh"}), large);
   const Attempt cancelled = lease(run, add(run), large);
   (void)tasks.end_unrun(run, cancelled.task, Verdict::kCancelled, next());
-  const Taken taken = taken_of(book, leased_after(book, large, known));
+  const LeaseResult taken = taken_of(book, leased_after(book, large, known));
   ASSERT_EQ(taken.tasks.size(), 1u);
   EXPECT_EQ(taken.tasks[0].attempt, fresh);
   EXPECT_EQ(taken.last, Sequence(large.record->leases));

@@ -11,7 +11,7 @@
 namespace quorate::service::task {
 
 // Registers a worker. If the name is already registered, the new process inherits the task attempts
-// of the old process. The new process lists the attempts that it really has in its first Take
+// of the old process. The new process lists the attempts that it really has in its first LeaseTasks
 // command, and the other inherited attempts are then requeued.
 Answer Dispatcher::run(const Register& command, const ApplyContext& context) {
   const Worker* const before = book_.find_worker(command.pool, command.worker);
@@ -39,7 +39,7 @@ Answer Dispatcher::run(const Register& command, const ApplyContext& context) {
   extend(worker, context.at + command.lease);
   ++pool.changes;
   book_.bump_wake_count();
-  return Registered{worker.record->instance};
+  return RegisterResult{worker.record->instance};
 }
 
 void Dispatcher::extend(Worker& worker, Stamp lease_end) {
@@ -54,7 +54,7 @@ void Dispatcher::extend(Worker& worker, Stamp lease_end) {
 
 // ---- leasing tasks to workers -------------------------------------------------------------------
 
-Result<NewLeases> Dispatcher::lease_tasks(const Take& command, const ApplyContext& context) {
+Result<NewLeases> Dispatcher::lease_tasks(const LeaseTasks& command, const ApplyContext& context) {
   RETURN_IF_ERROR(book_.find_instance(command.pool, command.worker, command.instance));
   Worker* const worker = book_.find_worker(command.pool, command.worker);
   Pool& pool = *worker->pool;
@@ -73,7 +73,7 @@ Result<NewLeases> Dispatcher::lease_tasks(const Take& command, const ApplyContex
   for (uint64_t seen = 0; given.size() < command.limit && bytes < limits::kScanBytesMax &&
                           seen < limits::kTaskShapesSeenMax && may_search();
        seen += pool.shapes.size()) {
-    const std::optional<Choice> choice =
+    const std::optional<ChosenTask> choice =
         choose(book_, *worker, search_steps_, limits::kTaskSearchStepsHardMax);
     if (!choice.has_value()) {
       break;
@@ -89,7 +89,7 @@ Result<NewLeases> Dispatcher::lease_tasks(const Take& command, const ApplyContex
   return NewLeases{std::move(given), last};
 }
 
-std::vector<Attempt> Dispatcher::lease_batch(const Choice& choice, Worker& worker, size_t max,
+std::vector<Attempt> Dispatcher::lease_batch(const ChosenTask& choice, Worker& worker, size_t max,
                                              const ApplyContext& context) {
   Run& run = *book_.find_run(choice.run);
   const Sequence token = run.next_sequence(context);
@@ -99,7 +99,7 @@ std::vector<Attempt> Dispatcher::lease_batch(const Choice& choice, Worker& worke
   const uint64_t before = table_.steps();
   const std::vector<TaskNumber> batch = batch_of(book_, choice, max);
   const uint64_t steps = table_.steps() - before;
-  search_steps_ += steps + batch.size() * Tasks::kChangeSteps;
+  search_steps_ += steps + batch.size() * TaskLifecycle::kChangeSteps;
   book_.yields().add(steps);
   for (const TaskNumber task : batch) {
     tasks_.lease(run, task, worker, token, context);
@@ -132,13 +132,13 @@ void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
        !pool.order.empty() && may_search();
        seen += pool.shapes.size()) {
     book_.yields().add(4);
-    const Room room = *at;
+    const FreeCapacityKey room = *at;
     Worker& worker = *book_.find_worker(pool_name, room.worker);
     if (worker.cpu_free() == 0 && !has_light) {
       return;  // the workers are sorted, so the rest have no free processor either
     }
     const uint64_t held = worker.running();
-    std::optional<Choice> choice;
+    std::optional<ChosenTask> choice;
     if (std::max<uint64_t>(held, worker.batches.size()) < limits::kTaskHeldMax) {
       choice = choose(book_, worker, search_steps_, limits::kTaskSearchStepsHardMax);
     }
@@ -155,7 +155,8 @@ void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
 // Reconciles the worker's recorded attempts with the list that the worker has sent. If a recorded
 // attempt is missing from the list, the worker never received it, and the task is requeued. If the
 // list has an attempt that the cluster had declared lost, that attempt is resumed.
-void Dispatcher::compare_held(const Take& command, Worker& worker, const ApplyContext& context) {
+void Dispatcher::compare_held(const LeaseTasks& command, Worker& worker,
+                              const ApplyContext& context) {
   const std::set<Attempt> held(command.held.begin(), command.held.end());
   for (const Attempt& attempt : worker.attempts()) {
     if (held.contains(attempt) || MUTANT(task_forgets_held)) {
@@ -176,8 +177,8 @@ void Dispatcher::compare_held(const Take& command, Worker& worker, const ApplyCo
 
 // ---- returning tasks, reporting results, removing workers ---------------------------------------
 
-Answer Dispatcher::run(const Return& command, const ApplyContext& context) {
-  Returned returned;
+Answer Dispatcher::run(const ReturnTasks& command, const ApplyContext& context) {
+  ReturnResult returned;
   std::set<RunNumber> runs;
   for (const Attempt& attempt : command.attempts) {
     if (!book_.has_run(command.pool, attempt.run)) {
@@ -202,7 +203,7 @@ Answer Dispatcher::run(const Return& command, const ApplyContext& context) {
 }
 
 Answer Dispatcher::run(const Report& command, const ApplyContext& context) {
-  Reported reported;
+  ReportResult reported;
   reported.fates.reserve(command.results.size());
   for (const TaskResult& result : command.results) {
     reported.fates.push_back(report(command.pool, result, context));
@@ -210,19 +211,19 @@ Answer Dispatcher::run(const Report& command, const ApplyContext& context) {
   return reported;
 }
 
-Fate Dispatcher::report(std::string_view pool, const TaskResult& result,
-                        const ApplyContext& context) {
+Disposition Dispatcher::report(std::string_view pool, const TaskResult& result,
+                               const ApplyContext& context) {
   if (!book_.has_run(pool, result.attempt.run)) {
-    return Fate::kUnknown;
+    return Disposition::kUnknown;
   }
   end_stopping(result.attempt, context);
   // If a client has dropped the run, end_stopping() may just have deleted the Run object.
   Run* const run = book_.find_run(result.attempt.run);
   if (run == nullptr || !has_task(*run, result.attempt.task)) {
-    return Fate::kUnknown;
+    return Disposition::kUnknown;
   }
-  const Fate fate = tasks_.report(*run, result, context);
-  if (fate == Fate::kCounted || fate == Fate::kRepeated) {
+  const Disposition fate = tasks_.report(*run, result, context);
+  if (fate == Disposition::kCounted || fate == Disposition::kRepeated) {
     runs_.work(*run, context);
   }
   return fate;
@@ -244,7 +245,7 @@ Answer Dispatcher::run(const Drain& command, const ApplyContext&) {
   ++worker->pool->changes;
   book_.touch(*worker);
   book_.bump_wake_count();
-  return Drained{worker->running()};
+  return DrainResult{worker->running()};
 }
 
 Answer Dispatcher::run(const Leave& command, const ApplyContext& context) {
@@ -252,7 +253,7 @@ Answer Dispatcher::run(const Leave& command, const ApplyContext& context) {
   if (worker == nullptr) {
     return no_such_worker();
   }
-  return Left{remove(*worker, context)};
+  return LeaveResult{remove(*worker, context)};
 }
 
 void Dispatcher::run_due(Worker& worker, const RenewedLeases& renewed,

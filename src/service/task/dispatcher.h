@@ -2,7 +2,7 @@
 // Dispatcher: handles the commands of workers. It registers workers, leases tasks to them, accepts
 // their results, and requeues the tasks of a lost worker.
 //
-// Invariant: the timer queue (Due) contains the expiry time of each worker's lease.
+// Invariant: the timer queue (DeadlineQueue) contains the expiry time of each worker's lease.
 #pragma once
 
 #include <cstdint>
@@ -31,7 +31,8 @@ struct LostWorkers {
 
 class Dispatcher {
  public:
-  Dispatcher(Table& table, Due& due, Book& book, Tasks& tasks, Runs& runs)
+  Dispatcher(Table& table, DeadlineQueue& due, SchedulerIndex& book, TaskLifecycle& tasks,
+             RunLifecycle& runs)
       : table_(table), due_(due), book_(book), tasks_(tasks), runs_(runs) {}
 
   // Must be called before each command, to renew its budget (limits::kTaskSearchStepsMax).
@@ -39,15 +40,16 @@ class Dispatcher {
   // Returns true if the current command may begin another search for a task.
   [[nodiscard]] bool may_search() const { return search_steps_ < limits::kTaskSearchStepsMax; }
   Answer run(const Register& command, const ApplyContext& context);
-  Answer run(const Return& command, const ApplyContext& context);
+  Answer run(const ReturnTasks& command, const ApplyContext& context);
   Answer run(const Report& command, const ApplyContext& context);
   Answer run(const Drain& command, const ApplyContext& context);
   Answer run(const Leave& command, const ApplyContext& context);
   // Leases tasks to the requesting worker, and then to the workers that receive tasks without
   // polling. Returns only the requester's attempts; taken_of() turns them into the response.
-  [[nodiscard]] Result<NewLeases> lease_tasks(const Take& command, const ApplyContext& context);
+  [[nodiscard]] Result<NewLeases> lease_tasks(const LeaseTasks& command,
+                                              const ApplyContext& context);
   // Leases waiting tasks to the workers that have asked to receive tasks without polling
-  // (Take::push).
+  // (LeaseTasks::push).
   void push(std::string_view pool_name, const ApplyContext& context);
   // Called when the expiry time in a worker's record has passed. Heartbeats do not update that
   // record, so the worker may still be alive. Extends the lease if `renewed` shows that the leader
@@ -62,11 +64,11 @@ class Dispatcher {
   // Sets the expiry time of the worker's lease, and updates the entry in the timer queue (due_).
   void extend(Worker& worker, Stamp lease_end);
   // Leases to `worker` up to `max` tasks that can run in one process. Returns one Attempt per task.
-  std::vector<Attempt> lease_batch(const Choice& choice, Worker& worker, size_t max,
+  std::vector<Attempt> lease_batch(const ChosenTask& choice, Worker& worker, size_t max,
                                    const ApplyContext& context);
-  void compare_held(const Take& command, Worker& worker, const ApplyContext& context);
-  [[nodiscard]] Fate report(std::string_view pool, const TaskResult& result,
-                            const ApplyContext& context);
+  void compare_held(const LeaseTasks& command, Worker& worker, const ApplyContext& context);
+  [[nodiscard]] Disposition report(std::string_view pool, const TaskResult& result,
+                                   const ApplyContext& context);
   // A cancelled or timed-out attempt keeps its resources until its process has exited. This
   // function then releases them. It may delete the attempt's Run, if a client has already dropped
   // that run.
@@ -74,10 +76,10 @@ class Dispatcher {
   uint64_t remove(Worker& worker, const ApplyContext& context);
 
   Table& table_;
-  Due& due_;
-  Book& book_;
-  Tasks& tasks_;
-  Runs& runs_;
+  DeadlineQueue& due_;
+  SchedulerIndex& book_;
+  TaskLifecycle& tasks_;
+  RunLifecycle& runs_;
   LostWorkers lost_workers_;
   uint64_t search_steps_ = 0;  // of the current command
 };

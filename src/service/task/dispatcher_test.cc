@@ -17,11 +17,11 @@ class TaskDispatcher : public TaskParts {
     runs.begin();
     dispatcher.run(Register{.worker = "w", .cpu = 2}, next());
   }
-  std::vector<Attempt> lease_tasks(const Take& command) {
+  std::vector<Attempt> lease_tasks(const LeaseTasks& command) {
     return dispatcher.lease_tasks(command, next())->tasks;
   }
 
-  Runs runs{table, due, book, tasks};
+  RunLifecycle runs{table, due, book, tasks};
   Dispatcher dispatcher{table, due, book, tasks, runs};
 };
 
@@ -117,7 +117,7 @@ TEST_F(TaskDispatcher, a_dropped_run_ends_when_its_last_process_is_reported) {
   EXPECT_EQ(book.runs().size(), 1u);
   const Answer answer = dispatcher.run(
       Report{.results = {{.attempt = attempt, .verdict = Verdict::kPassed}}}, next());
-  EXPECT_EQ(std::get<Reported>(answer).fates, std::vector{Fate::kUnknown});
+  EXPECT_EQ(std::get<ReportResult>(answer).fates, std::vector{Disposition::kUnknown});
   EXPECT_TRUE(book.runs().empty());
   EXPECT_EQ(worker.cpu_free(), 2u);
 }

@@ -11,14 +11,14 @@ namespace {
 
 // The reason why a worker cannot run a task, in the order of the checks. A larger value means that
 // the worker has passed more checks.
-enum class Obstacle : uint8_t { kNoWorker, kLabels, kSize, kUnfit, kDraining, kRoom, kNone };
+enum class MismatchReason : uint8_t { kNoWorker, kLabels, kSize, kUnfit, kDraining, kRoom, kNone };
 
 bool has_label(const Worker& worker, std::string_view label) {
   const std::vector<std::string_view>& labels = worker.record->labels;
   return label == worker.name || std::find(labels.begin(), labels.end(), label) != labels.end();
 }
 
-bool has_labels(const Worker& worker, const Needs& needs) {
+bool has_labels(const Worker& worker, const Requirements& needs) {
   return std::all_of(needs.labels.begin(), needs.labels.end(),
                      [&worker](std::string_view label) { return has_label(worker, label); });
 }
@@ -41,39 +41,39 @@ uint64_t slots_used(const Worker& worker, std::string_view name) {
   return found->second;
 }
 
-bool is_large_enough(const WorkerRecord& record, const Needs& needs) {
+bool is_large_enough(const WorkerRecord& record, const Requirements& needs) {
   return needs.cpu <= record.cpu && (record.memory == 0 || needs.memory <= record.memory) &&
          std::all_of(needs.slots.begin(), needs.slots.end(), [&record](const Slots& slots) {
            return slots.count <= slots_of(record.slots, slots.name);
          });
 }
 
-auto held_lock(const Pool& pool, const Needs& needs) {
+auto held_lock(const Pool& pool, const Requirements& needs) {
   return std::find_if(needs.locks.begin(), needs.locks.end(),
                       [&pool](std::string_view lock) { return pool.locks.contains(lock); });
 }
 
-Obstacle obstacle_of(const Run& run, const Worker& worker, const Needs& needs) {
+MismatchReason obstacle_of(const Run& run, const Worker& worker, const Requirements& needs) {
   if (!has_labels(worker, needs)) {
-    return Obstacle::kLabels;
+    return MismatchReason::kLabels;
   }
   if (!is_large_enough(*worker.record, needs)) {
-    return Obstacle::kSize;
+    return MismatchReason::kSize;
   }
   if (is_unfit(run, worker)) {
-    return Obstacle::kUnfit;
+    return MismatchReason::kUnfit;
   }
   if (worker.record->draining) {
-    return Obstacle::kDraining;
+    return MismatchReason::kDraining;
   }
   if (!fits_now(*run.pool, worker, needs)) {
-    return Obstacle::kRoom;
+    return MismatchReason::kRoom;
   }
-  return Obstacle::kNone;
+  return MismatchReason::kNone;
 }
 
 // Formats the resources that a task needs, such as "2 processors, 512 MiB, 1 gpu".
-std::string size_text(const Needs& needs) {
+std::string size_text(const Requirements& needs) {
   constexpr uint64_t kMebibyte = uint64_t{1} << 20;
   std::string text = std::to_string(needs.cpu) + (needs.cpu == 1 ? " processor" : " processors");
   if (needs.memory != 0) {
@@ -87,7 +87,7 @@ std::string size_text(const Needs& needs) {
 
 // Builds the message for a task whose required labels match no worker. `missing` lists the labels
 // that no worker has. The list is empty if each label exists, but no single worker has them all.
-std::string labels_text(const Needs& needs, const std::vector<std::string_view>& missing) {
+std::string labels_text(const Requirements& needs, const std::vector<std::string_view>& missing) {
   if (!missing.empty()) {
     return "no worker has the label " + readable(missing.front());
   }
@@ -101,7 +101,7 @@ std::string labels_text(const Needs& needs, const std::vector<std::string_view>&
   return "no worker has all of the labels " + labels;
 }
 
-std::string room_text(const Pool& pool, const Needs& needs) {
+std::string room_text(const Pool& pool, const Requirements& needs) {
   const auto lock = held_lock(pool, needs);
   if (lock != needs.locks.end()) {
     return "another task holds the lock " + readable(*lock);
@@ -114,7 +114,7 @@ std::string room_text(const Pool& pool, const Needs& needs) {
 
 // Builds the explanation of why a task is waiting. `why` is truncated, because it may name 64 long
 // labels and resources, and one response may list thousands of tasks.
-Holdup holdup_of(std::string why, bool is_stuck) {
+WaitReason holdup_of(std::string why, bool is_stuck) {
   constexpr size_t kBytesMax = 300;
   if (why.size() > kBytesMax) {
     why.resize(kBytesMax);
@@ -128,11 +128,11 @@ Holdup holdup_of(std::string why, bool is_stuck) {
 
 }  // namespace
 
-bool could_fit(const Worker& worker, const Needs& needs) {
+bool could_fit(const Worker& worker, const Requirements& needs) {
   return is_large_enough(*worker.record, needs) && has_labels(worker, needs);
 }
 
-bool fits_now(const Pool& pool, const Worker& worker, const Needs& needs) {
+bool fits_now(const Pool& pool, const Worker& worker, const Requirements& needs) {
   const WorkerRecord& record = *worker.record;
   const bool is_taken =
       !worker.batches.empty() && (needs.alone || worker.batches.begin()->second.shape->needs.alone);
@@ -158,20 +158,20 @@ std::string readable(std::string_view name) {
   return percent_encode(name);
 }
 
-std::vector<Holdup> Holdups::of(const Run& run) {
+std::vector<WaitReason> WaitExplainer::of(const Run& run) {
   // Counts the waiting tasks by reason. The key is (!is_stuck, text), so that permanent obstacles
   // sort before temporary ones.
   std::map<std::pair<bool, std::string>, uint64_t> counts;
   for (auto at = run.lines.begin(); at != run.lines.end() && seen_ < limits::kTaskWhySeenMax;
        ++at) {
-    const Holdup& holdup = of(run, run.pool->shapes.find(at->first)->second);
+    const WaitReason& holdup = of(run, run.pool->shapes.find(at->first)->second);
     for (const auto& [avoided, turns] : at->second) {
       counts[{!holdup.is_stuck, holdup.why.text}] += turns.size();
     }
   }
   counts[{true, std::string(kWhyDelayed)}] = run.delayed.size();
   counts[{true, "earlier tasks must end first"}] = run.blocked.size();
-  std::vector<Holdup> all;
+  std::vector<WaitReason> all;
   for (const auto& [reason, tasks] : counts) {
     if (tasks != 0 && !reason.second.empty() && all.size() < limits::kTaskWhyMax) {
       all.push_back({{reason.second}, !reason.first, tasks});
@@ -180,7 +180,7 @@ std::vector<Holdup> Holdups::of(const Run& run) {
   return all;
 }
 
-const Holdup& Holdups::of(const Run& run, const Shape& shape) {
+const WaitReason& WaitExplainer::of(const Run& run, const RequirementClass& shape) {
   const auto [place, is_new] = known_.try_emplace({run.number, shape.key});
   if (is_new) {
     place->second = diagnose(run, shape.needs);
@@ -188,10 +188,10 @@ const Holdup& Holdups::of(const Run& run, const Shape& shape) {
   return place->second;
 }
 
-Holdup Holdups::diagnose(const Run& run, const Needs& needs) {
+WaitReason WaitExplainer::diagnose(const Run& run, const Requirements& needs) {
   constexpr uint64_t kCostOfSentence = 20;
   seen_ += kCostOfSentence;
-  Obstacle least = Obstacle::kNoWorker;
+  MismatchReason least = MismatchReason::kNoWorker;
   std::vector<std::string_view> missing = needs.labels;
   for (const auto& [name, worker] : run.pool->workers) {
     seen_ += 1 + (needs.labels.size() + 1) * worker.record->labels.size() +
@@ -203,15 +203,17 @@ Holdup Holdups::diagnose(const Run& run, const Needs& needs) {
     std::erase_if(missing, [&worker](std::string_view label) { return has_label(worker, label); });
   }
   switch (least) {
-    case Obstacle::kNoWorker:
+    case MismatchReason::kNoWorker:
       return holdup_of("the pool " + readable(run.pool->name) + " has no worker", true);
-    case Obstacle::kLabels: return holdup_of(labels_text(needs, missing), true);
-    case Obstacle::kSize:
+    case MismatchReason::kLabels: return holdup_of(labels_text(needs, missing), true);
+    case MismatchReason::kSize:
       return holdup_of("no worker is large enough (" + size_text(needs) + ")", true);
-    case Obstacle::kUnfit: return holdup_of("the workers that fit have refused the run", true);
-    case Obstacle::kDraining: return holdup_of("the workers that fit take no more tasks", true);
-    case Obstacle::kRoom: return holdup_of(room_text(*run.pool, needs), false);
-    case Obstacle::kNone: break;
+    case MismatchReason::kUnfit:
+      return holdup_of("the workers that fit have refused the run", true);
+    case MismatchReason::kDraining:
+      return holdup_of("the workers that fit take no more tasks", true);
+    case MismatchReason::kRoom: return holdup_of(room_text(*run.pool, needs), false);
+    case MismatchReason::kNone: break;
   }
   return holdup_of("a worker has room, but has not taken the task yet", false);
 }

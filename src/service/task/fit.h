@@ -14,9 +14,9 @@
 namespace quorate::service::task {
 
 // Returns true if the worker could run a task with these needs when idle.
-[[nodiscard]] bool could_fit(const Worker& worker, const Needs& needs);
+[[nodiscard]] bool could_fit(const Worker& worker, const Requirements& needs);
 // Returns true if the worker has enough free resources now, and the task's locks are free.
-[[nodiscard]] bool fits_now(const Pool& pool, const Worker& worker, const Needs& needs);
+[[nodiscard]] bool fits_now(const Pool& pool, const Worker& worker, const Requirements& needs);
 // Returns true if the worker has reported that it cannot run any task of the run.
 [[nodiscard]] bool is_unfit(const Run& run, const Worker& worker);
 
@@ -25,21 +25,21 @@ namespace quorate::service::task {
 
 inline constexpr std::string_view kWhyDelayed = "the backoff before a retry has not passed yet";
 
-// Holdups: explains why tasks are waiting, and caches the explanations for one query. Of all the
+// Explains why tasks are waiting, and caches the explanations for one query. Of all the
 // workers of the pool, it picks the one that comes closest to being able to run the task, and
 // reports what that worker lacks.
-class Holdups {
+class WaitExplainer {
  public:
-  [[nodiscard]] std::vector<Holdup> of(const Run& run);
+  [[nodiscard]] std::vector<WaitReason> of(const Run& run);
   // Explains why the run's tasks with the requirements `shape` are waiting. To bound the cost of a
   // query, at most kTaskWhySeenMax workers and labels are examined in total. After that,
   // explanations are empty.
-  [[nodiscard]] const Holdup& of(const Run& run, const Shape& shape);
+  [[nodiscard]] const WaitReason& of(const Run& run, const RequirementClass& shape);
 
  private:
-  [[nodiscard]] Holdup diagnose(const Run& run, const Needs& needs);
+  [[nodiscard]] WaitReason diagnose(const Run& run, const Requirements& needs);
 
-  std::map<std::pair<RunNumber, std::string_view>, Holdup> known_;
+  std::map<std::pair<RunNumber, std::string_view>, WaitReason> known_;
   uint64_t seen_ = 0;
 };
 

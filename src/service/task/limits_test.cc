@@ -14,7 +14,7 @@ namespace quorate::service::task {
 namespace {
 
 // Reports that every worker sent its last heartbeat `silence` ago.
-class AllSilent final : public Heard {
+class AllSilent final : public HeartbeatView {
  public:
   explicit AllSilent(Duration silence) : silence_(silence) {}
   [[nodiscard]] Duration silence_of(ServiceId, std::string_view) const override { return silence_; }
@@ -43,7 +43,7 @@ class TaskLimitsTest : public ::testing::Test {
   }
   // Takes up to `limit` tasks, and reports `result` for each.
   void work(uint64_t limit, const TaskResult& result) {
-    const Taken taken = *apply(Take{.worker = "w", .number = 1, .limit = limit});
+    const LeaseResult taken = *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limit});
     std::vector<TaskResult> results;
     for (const Lease& lease : taken.tasks) {
       results.push_back(result);
@@ -55,7 +55,7 @@ class TaskLimitsTest : public ::testing::Test {
   void run_due(Duration silence) {
     for (int steps = 0; state.next_due() <= context.at; ++steps) {
       ASSERT_LT(steps, 100);
-      const DueStep step = state.due_step(context.at, AllSilent(silence));
+      const ExpiryStep step = state.due_step(context.at, AllSilent(silence));
       if (step.command.empty()) {
         return;
       }
@@ -63,7 +63,7 @@ class TaskLimitsTest : public ::testing::Test {
       (void)state.apply(*State::decode_command(step.command), context);
     }
   }
-  static size_t bytes_of(const Taken& taken) {
+  static size_t bytes_of(const LeaseResult& taken) {
     std::string bytes;
     State::encode_answer(taken, bytes);
     return bytes.size();
@@ -122,12 +122,12 @@ TEST_F(TaskLimitsTest, a_task_of_a_worker_that_came_back_still_has_its_time_limi
   ASSERT_TRUE(
       apply(Submit{.run = "r", .tasks = {{.name = "t", .time_limit = Duration::seconds(30)}}})
           .ok());
-  const Attempt attempt = apply(Take{.worker = "w", .number = 1})->tasks.at(0).attempt;
+  const Attempt attempt = apply(LeaseTasks{.worker = "w", .number = 1})->tasks.at(0).attempt;
   context.at = context.at + Duration::seconds(11);
   run_due(Duration::seconds(11));
   ASSERT_EQ(ask(Stats{}).workers, 0u);
   ASSERT_TRUE(apply(Register{.worker = "w"}).ok());
-  ASSERT_TRUE(apply(Take{.worker = "w", .number = 1, .limit = 0, .held = {attempt}}).ok());
+  ASSERT_TRUE(apply(LeaseTasks{.worker = "w", .number = 1, .limit = 0, .held = {attempt}}).ok());
   ASSERT_EQ(ask(Info{.run = "r"}).counts.running, 1u);
   context.at = context.at + Duration::seconds(80);
   run_due(Duration());
@@ -166,8 +166,8 @@ TEST_F(TaskLimitsTest, a_lease_request_compares_a_limited_number_of_requirements
   ASSERT_TRUE(apply(submit).ok());
   ASSERT_TRUE(apply(Register{.worker = "w", .cpu = 10'000}).ok());
   for (uint64_t number = 1; number <= 3; ++number) {
-    const Taken taken =
-        *apply(Take{.worker = "w", .number = number, .limit = limits::kTaskHeldMax});
+    const LeaseResult taken =
+        *apply(LeaseTasks{.worker = "w", .number = number, .limit = limits::kTaskHeldMax});
     EXPECT_EQ(taken.tasks.size(), limits::kTaskShapesSeenMax / locks.size());
   }
 }
@@ -178,7 +178,7 @@ TEST_F(TaskLimitsTest, finishing_tasks_costs_no_more_than_submitting_their_depen
   ASSERT_TRUE(apply(Register{.worker = "w"}).ok());
   const std::vector<Submit::Task> first(limits::kTaskAfterMax, {.name = "build", .cpu = 0});
   ASSERT_TRUE(apply(Submit{.run = "r", .tasks = first}).ok());
-  ASSERT_EQ(apply(Take{.worker = "w", .number = 1, .limit = first.size()})->tasks.size(),
+  ASSERT_EQ(apply(LeaseTasks{.worker = "w", .number = 1, .limit = first.size()})->tasks.size(),
             first.size());
   Submit::Task follower = {.name = "test"};
   for (uint64_t number = 1; number <= first.size(); ++number) {
@@ -208,7 +208,7 @@ TEST_F(TaskLimitsTest, the_cost_of_a_lease_request_does_not_grow_with_the_used_s
   const std::clock_t begin = std::clock();
   ASSERT_TRUE(apply(Submit{.run = "r", .tasks = std::vector(1'000, task)}).ok());
   const std::clock_t submitted = std::clock();
-  ASSERT_EQ(apply(Take{.worker = "w", .number = 1, .limit = 1'000})->tasks.size(), 1'000u);
+  ASSERT_EQ(apply(LeaseTasks{.worker = "w", .number = 1, .limit = 1'000})->tasks.size(), 1'000u);
   EXPECT_LT(std::clock() - submitted, 100 * (submitted - begin));
 }
 
@@ -232,7 +232,8 @@ TEST_F(TaskLimitsTest, a_batch_of_long_tasks_fits_into_an_answer) {
   for (int part = 0; part < 4; ++part) {
     ASSERT_TRUE(apply(Submit{.run = "r", .tasks = std::vector<Submit::Task>(60, task)}).ok());
   }
-  const Taken taken = *apply(Take{.worker = "w", .number = 1, .limit = limits::kTaskHeldMax});
+  const LeaseResult taken =
+      *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limits::kTaskHeldMax});
   EXPECT_GT(taken.tasks.size(), 1u);
   EXPECT_LE(bytes_of(taken), limits::kEntryBytesMax);
 }
@@ -246,12 +247,13 @@ TEST_F(TaskLimitsTest, the_shared_payloads_of_many_runs_fit_into_a_response) {
     ASSERT_TRUE(submit("run " + std::to_string(run)));
   }
   ASSERT_TRUE(apply(Register{.worker = "w", .cpu = 1'000}).ok());
-  const Taken taken = *apply(Take{.worker = "w", .number = 1, .limit = limits::kTaskHeldMax});
+  const LeaseResult taken =
+      *apply(LeaseTasks{.worker = "w", .number = 1, .limit = limits::kTaskHeldMax});
   EXPECT_GT(taken.tasks.size(), 1u);
   EXPECT_LE(bytes_of(taken), limits::kEntryBytesMax);
 
-  ASSERT_TRUE(apply(Take{.worker = "w", .number = 2, .limit = 0, .push = true}).ok());
-  const Taken next = ask(Next{.worker = "w"});
+  ASSERT_TRUE(apply(LeaseTasks{.worker = "w", .number = 2, .limit = 0, .push = true}).ok());
+  const LeaseResult next = ask(FetchLeases{.worker = "w"});
   EXPECT_GT(next.tasks.size(), 1u);
   EXPECT_LE(bytes_of(next), limits::kEntryBytesMax);
 }
@@ -265,7 +267,7 @@ TEST_F(FullTaskMachineTest, a_result_is_accepted_but_its_output_is_dropped) {
   work(10, {.verdict = Verdict::kFailed, .message = "why", .output = text, .output_size = 70'000});
   EXPECT_EQ(ask(Info{.run = "r"}).counts.failed, 10u);
   EXPECT_LE(ask(Stats{}).bytes, kBytesMax);
-  const TaskPage page = ask(Results{.run = "r", .details = true});
+  const TaskPage page = ask(ListResults{.run = "r", .details = true});
   ASSERT_EQ(page.tasks.size(), 10u);
   EXPECT_EQ(page.tasks.front().result.output, text);
   EXPECT_EQ(page.tasks.back().result.output, "");
@@ -274,7 +276,7 @@ TEST_F(FullTaskMachineTest, a_result_is_accepted_but_its_output_is_dropped) {
 }
 
 TEST_F(FullTaskMachineTest, shared_payloads_are_refused) {
-  const Plan plan = {.shared = text};
+  const SettingsUpdate plan = {.shared = text};
   for (const std::string_view run : {"a", "b", "c", "d"}) {
     ASSERT_TRUE(apply(Configure{.run = run, .plan = plan}).ok());
   }

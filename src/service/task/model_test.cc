@@ -154,13 +154,14 @@ class Walk {
     if (!entry.lock.empty()) {
       task.locks = {entry.lock};
     }
-    ASSERT_EQ(std::get<Submitted>(apply(Submit{.run = "r", .tasks = {task}})).first, entry.number);
+    ASSERT_EQ(std::get<SubmitResult>(apply(Submit{.run = "r", .tasks = {task}})).first,
+              entry.number);
     model_.tasks.push_back(entry);
     model_.end_the_doomed();
   }
 
   void lease_tasks(const std::string& worker) {
-    Take command{.worker = worker};
+    LeaseTasks command{.worker = worker};
     for (const Entry& entry : model_.tasks) {
       if (entry.state == TaskState::kRunning && entry.worker == worker) {
         command.held.push_back(entry.attempt);
@@ -169,7 +170,7 @@ class Walk {
     Entry* const expected = model_.next_for(worker);
     ASSERT_EQ(state_.ready(subject_of(kTakes, kDefaultPool, worker)),
               expected == nullptr ? 0u : 1u);
-    const Taken taken = std::get<Taken>(apply(command));
+    const LeaseResult taken = std::get<LeaseResult>(apply(command));
     ASSERT_EQ(taken.tasks.size(), expected == nullptr ? 0u : 1u);
     if (expected != nullptr) {
       const Attempt attempt = taken.tasks.front().attempt;
@@ -189,7 +190,7 @@ class Walk {
     const Verdict verdict = prng_.bernoulli(1, 3) ? Verdict::kFailed : Verdict::kPassed;
     if (!older_.empty() && prng_.bernoulli(1, 4)) {
       Older& older = older_[prng_.below(older_.size())];
-      const Fate expected = older.is_open ? Fate::kSuperseded : Fate::kKnown;
+      const Disposition expected = older.is_open ? Disposition::kSuperseded : Disposition::kKnown;
       ASSERT_EQ(report(older.attempt, verdict), expected);
       older.is_open = false;
       return;
@@ -203,17 +204,19 @@ class Walk {
     }
     const bool is_open = entry.state == TaskState::kRunning ||
                          (entry.state == TaskState::kWaiting && entry.verdict == Verdict::kLost);
-    const Fate fate = report(entry.attempt, verdict);
+    const Disposition fate = report(entry.attempt, verdict);
     if (!is_open) {
-      ASSERT_EQ(fate, Fate::kKnown);
+      ASSERT_EQ(fate, Disposition::kKnown);
       return;
     }
     model_.record_result(entry, verdict);
-    ASSERT_EQ(fate, entry.state == TaskState::kEnded ? Fate::kCounted : Fate::kRepeated);
-    counted_ += fate == Fate::kCounted ? 1 : 0;
+    ASSERT_EQ(fate,
+              entry.state == TaskState::kEnded ? Disposition::kCounted : Disposition::kRepeated);
+    counted_ += fate == Disposition::kCounted ? 1 : 0;
   }
-  Fate report(const Attempt& attempt, Verdict verdict) {
-    return std::get<Reported>(apply(Report{.results = {{.attempt = attempt, .verdict = verdict}}}))
+  Disposition report(const Attempt& attempt, Verdict verdict) {
+    return std::get<ReportResult>(
+               apply(Report{.results = {{.attempt = attempt, .verdict = verdict}}}))
         .fates.front();
   }
 
@@ -224,7 +227,8 @@ class Walk {
         return older.attempt.task == entry.attempt.task;
       });
       if (entry.state == TaskState::kRunning && is_first) {
-        ASSERT_EQ(std::get<Returned>(apply(Return{.attempts = {entry.attempt}})).count, 1u);
+        ASSERT_EQ(std::get<ReturnResult>(apply(ReturnTasks{.attempts = {entry.attempt}})).count,
+                  1u);
         entry.state = TaskState::kWaiting;
         entry.attempt = {};
         return;
@@ -246,7 +250,7 @@ class Walk {
   }
 
   void compare() {
-    const TaskPage page = std::get<TaskPage>(state_.query(Results{.run = "r"}, now_));
+    const TaskPage page = std::get<TaskPage>(state_.query(ListResults{.run = "r"}, now_));
     ASSERT_EQ(page.tasks.size(), model_.tasks.size());
     for (size_t at = 0; at < page.tasks.size(); ++at) {
       const Entry& entry = model_.tasks[at];

@@ -15,13 +15,13 @@ namespace quorate::service::task {
 
 // Identifies a run: a named set of tasks, such as one execution of a test suite. A later run with
 // the same name gets a new number.
-using RunNumber = Strong<struct RunNumberTag>;
+using RunNumber = StrongInteger<struct RunNumberTag>;
 // The position of a task in its run, starting at 1.
-using TaskNumber = Strong<struct TaskNumberTag, uint32_t>;
+using TaskNumber = StrongInteger<struct TaskNumberTag, uint32_t>;
 // An increasing number that identifies an event or a lease. For a lease, it is the fencing token.
 // It is normally the index of the log entry that is being applied. If that number is already taken,
 // the next unused number is assigned.
-using Sequence = Strong<struct SequenceTag>;
+using Sequence = StrongInteger<struct SequenceTag>;
 
 // Identifies one attempt to run a task on a worker. `token` is its fencing token, derived from the
 // index of the log entry that leased the task. Only the result of a task's newest attempt counts.
@@ -90,7 +90,7 @@ inline constexpr size_t kVerdicts = 11;
 }
 
 // Says what the cluster did with a result that a worker has reported.
-enum class Fate : uint8_t {
+enum class Disposition : uint8_t {
   kCounted = 0,     // the result became the verdict of the task
   kRepeated = 1,    // the result was stored, and the task will be retried
   kKnown = 2,       // the same result was reported before
@@ -126,6 +126,6 @@ inline constexpr std::array<std::string_view, service::task::kVerdicts>
         "none",    "passed",    "skipped", "expected_failure", "unexpected_pass", "failed",
         "crashed", "timed_out", "lost",    "cancelled",        "not_run"};
 template <>
-inline constexpr std::array<std::string_view, 5> kNamesOf<service::task::Fate> = {
+inline constexpr std::array<std::string_view, 5> kNamesOf<service::task::Disposition> = {
     "counted", "repeated", "known", "superseded", "unknown"};
 }  // namespace quorate::verb

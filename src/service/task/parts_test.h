@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// TaskParts: a fixture with Tasks and its dependencies, for testing parts of the task machine. It
-// has a run "r" and a worker "w" with two CPUs.
+// TaskParts: a fixture with TaskLifecycle and its dependencies, for testing parts of the task
+// machine. It has a run "r" and a worker "w" with two CPUs.
 #pragma once
 
 #include <gtest/gtest.h>
@@ -38,7 +38,7 @@ class TaskParts : public ::testing::Test {
     tasks.lease(of, task, to, token, context);
     return {of.number, task, token};
   }
-  Fate report(const Attempt& attempt, Verdict verdict) {
+  Disposition report(const Attempt& attempt, Verdict verdict) {
     return tasks.report(*book.find_run(attempt.run), {.attempt = attempt, .verdict = verdict},
                         next());
   }
@@ -50,10 +50,10 @@ class TaskParts : public ::testing::Test {
 
   ApplyContext context{Stamp() + Duration::seconds(100), {}};
   Table table;
-  Due due;
-  Book book{table, limits::kTaskBytesMax};
-  Suites suites{table};
-  Tasks tasks{table, due, book, suites};
+  DeadlineQueue due;
+  SchedulerIndex book{table, limits::kTaskBytesMax};
+  SuiteHistory suites{table};
+  TaskLifecycle tasks{table, due, book, suites};
   task::Run& run = make_run("r");
   Worker& worker = make_worker("w", 2);
 };

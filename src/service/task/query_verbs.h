@@ -46,7 +46,7 @@ struct Info {
 };
 
 struct Wait {
-  using Answer = Ended;
+  using Answer = WaitResult;
   static constexpr Verb kVerb = {.name = "wait",
                                  .text =
                                      "Wait until a run has ended. If the wait times out first, "
@@ -62,7 +62,7 @@ struct Wait {
     io("pool", self.pool, kPool);
   }
   [[nodiscard]] std::string subject() const { return subject_of(kWaitsForEnd, pool, run); }
-  [[nodiscard]] static bool is_empty(const Ended& answer) { return !answer.ended; }
+  [[nodiscard]] static bool is_empty(const WaitResult& answer) { return !answer.ended; }
   bool operator==(const Wait&) const = default;
 };
 
@@ -70,7 +70,7 @@ struct Wait {
 // and these pages are merged by creation time.
 struct List {
   using Answer = RunPage;
-  enum class Which : uint8_t { kAll, kRunning, kFailed, kPassed, kCancelled };
+  enum class StateFilter : uint8_t { kAll, kRunning, kFailed, kPassed, kCancelled };
   static constexpr Verb kVerb = {.name = "list",
                                  .text = "List the runs of all pools, newest first.",
                                  .rights = rights::kRead,
@@ -91,7 +91,7 @@ struct List {
   std::string_view pool = {};
   uint64_t before = 0;
   uint64_t limit = 0;
-  Which which = Which::kAll;
+  StateFilter which = StateFilter::kAll;
   static constexpr void fields(auto& self, auto& io) {
     io("prefix", self.prefix, kPrefix);
     io("pool", self.pool, kOfPool);
@@ -108,9 +108,9 @@ struct List {
   bool operator==(const List&) const = default;
 };
 
-struct Results {
+struct ListResults {
   using Answer = TaskPage;
-  enum class Which : uint8_t { kAll, kFailed, kFlaky, kRunning, kEnded, kWaiting };
+  enum class StateFilter : uint8_t { kAll, kFailed, kFlaky, kRunning, kEnded, kWaiting };
   static constexpr Verb kVerb = {.name = "results",
                                  .text = "List the tasks of a run in order, with their results.",
                                  .rights = rights::kRead,
@@ -128,7 +128,7 @@ struct Results {
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
-  Which which = Which::kAll;
+  StateFilter which = StateFilter::kAll;
   bool details = false;
   uint64_t after = 0;
   uint64_t limit = 0;
@@ -142,14 +142,14 @@ struct Results {
     io("limit", self.limit, kLimitOfPage);
     io("payloads", self.payloads, kPayloads);
   }
-  bool operator==(const Results&) const = default;
+  bool operator==(const ListResults&) const = default;
 };
 
 // Lists the tasks of a run that changed after the sequence number `after`. Each task appears once,
 // with its newest state, ordered by its last change. To follow a run, a client passes the last
 // number that it has received as `after`. It then sees each task end exactly once, even if it
 // switches nodes.
-struct Events {
+struct ListEvents {
   using Answer = EventPage;
   static constexpr Verb kVerb = {
       .name = "events",
@@ -185,13 +185,13 @@ struct Events {
   [[nodiscard]] static bool is_empty(const EventPage& answer) {
     return answer.tasks.empty() && !answer.ended;
   }
-  bool operator==(const Events&) const = default;
+  bool operator==(const ListEvents&) const = default;
 };
 
 // Lists the workers by name. The cursor for the next page is a name, but workers in different pools
 // may share a name. Such workers are never split across pages, even if a page then exceeds the
 // limit.
-struct Workers {
+struct ListWorkers {
   using Answer = WorkerPage;
   static constexpr Verb kVerb = {.name = "workers",
                                  .text = "List the workers of all pools, sorted by name.",
@@ -224,14 +224,14 @@ struct Workers {
     all.workers.resize(size);
     return all;
   }
-  bool operator==(const Workers&) const = default;
+  bool operator==(const ListWorkers&) const = default;
 };
 
 // Lets a client verify that each task of a run was counted exactly once. Lists the tasks, each with
 // the attempt that decided its verdict. Once the run has ended, every task must have a verdict, and
 // the counters `submitted` and `ended` in the response must both equal the number of tasks.
 struct Audit {
-  using Answer = ProofPage;
+  using Answer = AuditPage;
   static constexpr Verb kVerb = {.name = "audit",
                                  .text =
                                      "List each task with the attempt that decided its verdict, "
@@ -297,9 +297,9 @@ struct Stats {
 
 namespace quorate::verb {
 template <>
-inline constexpr std::array<std::string_view, 6> kNamesOf<service::task::Results::Which> = {
-    "all", "failed", "flaky", "running", "ended", "waiting"};
+inline constexpr std::array<std::string_view, 6> kNamesOf<service::task::ListResults::StateFilter> =
+    {"all", "failed", "flaky", "running", "ended", "waiting"};
 template <>
-inline constexpr std::array<std::string_view, 5> kNamesOf<service::task::List::Which> = {
+inline constexpr std::array<std::string_view, 5> kNamesOf<service::task::List::StateFilter> = {
     "all", "running", "failed", "passed", "cancelled"};
 }  // namespace quorate::verb

@@ -15,11 +15,11 @@ bool parse_task_key(Reader& reader, KeyParts& parts) {
   parts.run = RunNumber(__builtin_bswap64(reader.u64()));
   parts.task = TaskNumber(__builtin_bswap32(reader.u32()));
   const uint8_t part = reader.u8();
-  if (!reader.ok() || part > static_cast<uint8_t>(Part::kTry)) {
+  if (!reader.ok() || part > static_cast<uint8_t>(TaskRecordKind::kTry)) {
     return false;
   }
-  parts.part = static_cast<Part>(part);
-  if (parts.part == Part::kTry) {
+  parts.part = static_cast<TaskRecordKind>(part);
+  if (parts.part == TaskRecordKind::kTry) {
     parts.token = Sequence(__builtin_bswap64(reader.u64()));
   }
   return reader.done() && !parts.run.none() && !parts.task.none();
@@ -47,7 +47,7 @@ std::string unfit_key(RunNumber run, std::string_view worker) {
   return run_key(Kind::kUnfit, run).append(worker);
 }
 
-std::string task_key(RunNumber run, TaskNumber task, Part part) {
+std::string task_key(RunNumber run, TaskNumber task, TaskRecordKind part) {
   std::string key(1, static_cast<char>(Kind::kTask));
   Writer writer(key);
   writer.u64(__builtin_bswap64(run.value()));
@@ -57,7 +57,7 @@ std::string task_key(RunNumber run, TaskNumber task, Part part) {
 }
 
 std::string try_key(const Attempt& attempt) {
-  std::string key = task_key(attempt.run, attempt.task, Part::kTry);
+  std::string key = task_key(attempt.run, attempt.task, TaskRecordKind::kTry);
   Writer(key).u64(__builtin_bswap64(attempt.token.value()));
   return key;
 }

@@ -7,8 +7,8 @@
 //   shared text   3, run u64                          -> the text that all tasks of the run share
 //   unfit worker  4, run u64, name                    -> UnfitRecord
 //   task          5, run u64, task u32, 0             -> Submit::Task, as it was submitted
-//   task state    5, run u64, task u32, 1             -> Course; absent until the state changes
-//   older attempt 5, run u64, task u32, 2, token u64  -> Try
+//   task state    5, run u64, task u32, 1             -> TaskStatus; absent until the state changes
+//   older attempt 5, run u64, task u32, 2, token u64  -> AttemptRecord
 //   test          6, pool bytes, suite bytes, name    -> TestRecord
 //
 // All records of a task are adjacent, so a page of results takes one scan. The payload of a task
@@ -36,7 +36,7 @@ enum class Kind : char {
   kTask = 5,
   kTest = 6,
 };
-enum class Part : uint8_t { kSpec = 0, kCourse = 1, kTry = 2 };
+enum class TaskRecordKind : uint8_t { kSpec = 0, kCourse = 1, kTry = 2 };
 
 struct KeyParts {
   Kind kind = Kind::kTotals;
@@ -45,7 +45,7 @@ struct KeyParts {
   std::string_view name = {};  // the name of a worker or a test
   RunNumber run = {};
   TaskNumber task = {};
-  Part part = Part::kSpec;
+  TaskRecordKind part = TaskRecordKind::kSpec;
   Sequence token = {};
 };
 // Returns false if the key is malformed.
@@ -57,7 +57,7 @@ struct KeyParts {
 // kTask), returns their common key prefix.
 [[nodiscard]] std::string run_key(Kind kind, RunNumber run);
 [[nodiscard]] std::string unfit_key(RunNumber run, std::string_view worker);
-[[nodiscard]] std::string task_key(RunNumber run, TaskNumber task, Part part);
+[[nodiscard]] std::string task_key(RunNumber run, TaskNumber task, TaskRecordKind part);
 [[nodiscard]] std::string try_key(const Attempt& attempt);
 // Returns the table key of a test's history. Without `name`, returns the prefix of the whole suite.
 [[nodiscard]] std::string test_key(std::string_view pool, std::string_view suite,
@@ -72,7 +72,7 @@ struct Totals {
   uint64_t attempts_lost = 0;
   uint64_t superseded = 0;
   // When too many test histories are stored, a scan picks one to evict. The next scan starts at
-  // this table key; see Suites::hand().
+  // this table key; see SuiteHistory::hand().
   std::string_view hand = {};
   static void fields(auto& self, auto& io) {
     io("last_run", self.last_run);
@@ -95,7 +95,7 @@ struct WorkerRecord {
   Stamp lease_end = {};  // as last logged; heartbeats, which are not logged, extend the lease
   bool draining = false;
   uint64_t last_take = 0;
-  bool push = false;    // the worker receives tasks without polling; see Take::push
+  bool push = false;    // the worker receives tasks without polling; see LeaseTasks::push
   uint64_t leases = 1;  // number of the worker's newest lease; its first lease gets 2
   uint64_t done = 0;
   uint64_t failed = 0;
@@ -196,12 +196,13 @@ struct UnfitRecord {
   bool operator==(const UnfitRecord&) const = default;
 };
 
-// Try: the record of one attempt to run a task. The newest attempt is stored in the task's state
-// (Course::last); each older one has its own record.
-struct Try {
+// The record of one attempt to run a task. The newest attempt is stored in the task's state
+// (TaskStatus::last); each older one has its own record.
+struct AttemptRecord {
   Sequence token = {};
   std::string_view worker = {};
-  uint64_t lease = 0;     // sequence number among the worker's leases; the query Next pages by it
+  uint64_t lease =
+      0;  // sequence number among the worker's leases; the query FetchLeases pages by it
   bool stopping = false;  // cancelled or timed out, but the process may still be running
   Stamp started_at = {};
   Verdict verdict = Verdict::kNone;
@@ -227,11 +228,11 @@ struct Try {
     io("output_size", self.output_size);
     io("value", self.value);
   }
-  bool operator==(const Try&) const = default;
+  bool operator==(const AttemptRecord&) const = default;
 };
 
-// Course: the mutable state of a task.
-struct Course {
+// The mutable state of a task.
+struct TaskStatus {
   TaskState state = TaskState::kWaiting;  // kBlocked is never stored; it is derived
   bool flaky = false;
   uint64_t tries = 0;
@@ -241,7 +242,7 @@ struct Course {
   // For a task that waits for a retry, the end of its backoff. For a running task, the time at
   // which it times out. Otherwise zero.
   Stamp until = {};
-  Try last = {};
+  AttemptRecord last = {};
   static void fields(auto& self, auto& io) {
     io("state", self.state);
     io("flaky", self.flaky);
@@ -252,7 +253,7 @@ struct Course {
     io("until", self.until);
     io("last", self.last);
   }
-  bool operator==(const Course&) const = default;
+  bool operator==(const TaskStatus&) const = default;
 };
 
 struct TestRecord {

@@ -38,9 +38,9 @@ inline constexpr Rule kPool = {.min = 1,
                                .resource = Resource::kName};
 inline constexpr Rule kPosition = {.min = 1, .max = limits::kTasksOfRunMax};
 
-// Plan: changes to the settings of a run. An unset field keeps the current setting or, for a new
+// Changes to the settings of a run. An unset field keeps the current setting or, for a new
 // run, selects the default.
-struct Plan {
+struct SettingsUpdate {
   static constexpr Rule kPriority = {
       .max = 9,
       .text = "0 to 9; runs with a higher priority go first (default: 5).",
@@ -97,7 +97,7 @@ struct Plan {
     io("shared", self.shared, kShared);
     io("seal_after", self.seal_after, kSealAfter);
   }
-  bool operator==(const Plan&) const = default;
+  bool operator==(const SettingsUpdate&) const = default;
 };
 
 // Adds tasks to a run, and creates the run if necessary. `first` is the position that the first
@@ -105,7 +105,7 @@ struct Plan {
 // positions are already taken are skipped. Without it, the tasks are appended, and a safe retry
 // needs an idempotency key.
 struct Submit {
-  using Answer = Submitted;
+  using Answer = SubmitResult;
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {
       .name = "submit",
@@ -224,7 +224,7 @@ struct Submit {
   uint64_t first = 0;
   std::vector<Task> tasks = {};
   bool last = false;
-  Plan plan = {};
+  SettingsUpdate plan = {};
   static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
@@ -253,7 +253,7 @@ struct Submit {
 };
 
 struct Configure {
-  using Answer = Configured;
+  using Answer = ConfigureResult;
   static constexpr Verb kVerb = {
       .name = "configure",
       .text = "Change the settings of a run, or create it without tasks.",
@@ -265,7 +265,7 @@ struct Configure {
 
   std::string_view run = {};
   std::string_view pool = kDefaultPool;
-  Plan plan = {};
+  SettingsUpdate plan = {};
   static constexpr void fields(auto& self, auto& io) {
     io("run", self.run, kRunName);
     io("pool", self.pool, kPool);
@@ -277,7 +277,7 @@ struct Configure {
 // Cancels a run, or some of its tasks. If a cancelled task is running, its result is ignored, and
 // the next heartbeat response tells its worker to stop the task.
 struct Cancel {
-  using Answer = Cancelled;
+  using Answer = CancelResult;
   static constexpr Verb kVerb = {.name = "cancel",
                                  .text = "Cancel a run, or some of its tasks.",
                                  .rights = rights::kWrite,
@@ -309,7 +309,7 @@ struct Cancel {
 // because clients and dependent tasks may have acted on them. The new run's name has the old run's
 // name as a prefix, so the same access rights apply to both runs.
 struct Rerun {
-  using Answer = Retried;
+  using Answer = RerunResult;
   static constexpr bool kMayGrow = true;
   static constexpr Verb kVerb = {.name = "retry",
                                  .text =
@@ -338,7 +338,7 @@ struct Rerun {
 
 // Deletes a run that has ended. Its name can be reused at once; its tasks are erased in batches.
 struct Drop {
-  using Answer = Dropped;
+  using Answer = DropResult;
   static constexpr Verb kVerb = {.name = "drop",
                                  .text = "Remove a run that has ended, with its results.",
                                  .rights = rights::kAdmin,

@@ -98,7 +98,7 @@ void finish_if_done(Run& run, const ApplyContext& context) {
 // Adds tasks to a run, and creates the run if necessary. A client may safely repeat a submission:
 // if the run already has a task at a position, the submitted task is skipped and counted as
 // `known`.
-Answer Runs::run(const Submit& command, const ApplyContext& context) {
+Answer RunLifecycle::run(const Submit& command, const ApplyContext& context) {
   const Run* const before = book_.find_run(command.pool, command.run);
   const uint64_t there = before == nullptr ? 0 : before->record->tasks;
   const uint64_t first = command.first == 0 ? there + 1 : command.first;
@@ -131,13 +131,13 @@ Answer Runs::run(const Submit& command, const ApplyContext& context) {
     run.record->state = RunState::kSealed;
   }
   work(run, context);
-  return Submitted{first, command.tasks.size() - known, known};
+  return SubmitResult{first, command.tasks.size() - known, known};
 }
 
 // Checks that the command's tasks can be added to the run. `known` is the number of leading tasks
 // that the run already has; they are skipped.
-Status Runs::check_tasks(const Run* run, const Submit& command, uint64_t first,
-                         size_t known) const {
+Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t first,
+                                 size_t known) const {
   const uint64_t added = command.tasks.size() - known;
   if (added == 0) {
     return Status::success();
@@ -195,7 +195,7 @@ Status Runs::check_tasks(const Run* run, const Submit& command, uint64_t first,
 
 // Checks that the table has room for `plan.shared`, the data that workers receive with each task of
 // the run. The check always passes if the data does not grow.
-Status Runs::check_shared(const Run* run, const Plan& plan) const {
+Status RunLifecycle::check_shared(const Run* run, const SettingsUpdate& plan) const {
   const size_t size = plan.shared.value_or("").size();
   const auto before =
       run == nullptr ? std::nullopt : table_.find(run_key(Kind::kShared, run->number));
@@ -207,9 +207,9 @@ Status Runs::check_shared(const Run* run, const Plan& plan) const {
   return Status::success();
 }
 
-void Runs::configure(Run& run, const Plan& plan) {
+void RunLifecycle::configure(Run& run, const SettingsUpdate& plan) {
   book_.touch(run);
-  if (plan == Plan()) {
+  if (plan == SettingsUpdate()) {
     schedule(run);
     return;
   }
@@ -233,7 +233,7 @@ void Runs::configure(Run& run, const Plan& plan) {
   }
 }
 
-Answer Runs::run(const Configure& command, const ApplyContext& context) {
+Answer RunLifecycle::run(const Configure& command, const ApplyContext& context) {
   const Run* const before = book_.find_run(command.pool, command.run);
   const bool is_new = before == nullptr;
   RETURN_IF_ERROR(check_shared(before, command.plan));
@@ -241,13 +241,13 @@ Answer Runs::run(const Configure& command, const ApplyContext& context) {
   RETURN_IF_ERROR(made);
   configure(**made, command.plan);
   book_.bump_wake_count();
-  return Configured{is_new};
+  return ConfigureResult{is_new};
 }
 
 // ---- retrying -----------------------------------------------------------------------------------
 
 // Copies the tasks into a new run with the same settings. The old run keeps its results.
-Answer Runs::run(const Rerun& command, const ApplyContext& context) {
+Answer RunLifecycle::run(const Rerun& command, const ApplyContext& context) {
   const Run* const old = book_.find_run(command.pool, command.run);
   if (old == nullptr) {
     return no_such_run();
@@ -295,10 +295,10 @@ Answer Runs::run(const Rerun& command, const ApplyContext& context) {
   if (std::holds_alternative<Status>(answer)) {
     return answer;
   }
-  return Retried{book_.find_run(command.pool, name)->record->name};
+  return RerunResult{book_.find_run(command.pool, name)->record->name};
 }
 
-Result<Submit::Task> Runs::task_to_retry(const Run& run, TaskNumber number) const {
+Result<Submit::Task> RunLifecycle::task_to_retry(const Run& run, TaskNumber number) const {
   if (!has_task(run, number)) {
     return Status(Code::kNotFound, "the run has no such task");
   }
@@ -309,7 +309,7 @@ Result<Submit::Task> Runs::task_to_retry(const Run& run, TaskNumber number) cons
   }
   for (const auto* const list : {&task.spec.after_success, &task.spec.after}) {
     for (const TaskNumber other : *list) {
-      const Course course = book_.course_of(run.number, other);
+      const TaskStatus course = book_.course_of(run.number, other);
       const bool has_ended = course.state == TaskState::kEnded;
       if (!has_ended || (list == &task.spec.after_success && !is_success(course.last.verdict))) {
         return Status(Code::kPreconditionFailed,
@@ -323,7 +323,7 @@ Result<Submit::Task> Runs::task_to_retry(const Run& run, TaskNumber number) cons
 
 // ---- cancelling ---------------------------------------------------------------------------------
 
-Answer Runs::run(const Cancel& command, const ApplyContext& context) {
+Answer RunLifecycle::run(const Cancel& command, const ApplyContext& context) {
   Run* const run = book_.find_run(command.pool, command.run);
   if (run == nullptr) {
     return no_such_run();
@@ -334,7 +334,7 @@ Answer Runs::run(const Cancel& command, const ApplyContext& context) {
       run->stop(RunOutcome::kCancelled, command.reason);
     }
     work(*run, context);
-    return Cancelled{before};
+    return CancelResult{before};
   }
   if (!std::all_of(command.tasks.begin(), command.tasks.end(),
                    [run](TaskNumber task) { return has_task(*run, task); })) {
@@ -342,17 +342,17 @@ Answer Runs::run(const Cancel& command, const ApplyContext& context) {
   }
   uint64_t count = 0;
   for (const TaskNumber task : command.tasks) {
-    const Course course = book_.course_of(run->number, task);
+    const TaskStatus course = book_.course_of(run->number, task);
     if (course.state != TaskState::kEnded) {
       spend(tasks_.end_unrun(*run, task, Verdict::kCancelled, context));
       ++count;
     }
   }
   work(*run, context);
-  return Cancelled{count};
+  return CancelResult{count};
 }
 
-Answer Runs::run(const Drop& command, const ApplyContext& context) {
+Answer RunLifecycle::run(const Drop& command, const ApplyContext& context) {
   Run* const run = book_.find_run(command.pool, command.run);
   if (run == nullptr) {
     return no_such_run();
@@ -361,10 +361,10 @@ Answer Runs::run(const Drop& command, const ApplyContext& context) {
     return Status(Code::kPreconditionFailed, "the run has not ended; cancel it first");
   }
   drop(*run, context);
-  return Dropped{};
+  return DropResult{};
 }
 
-void Runs::drop(Run& run, const ApplyContext& context) {
+void RunLifecycle::drop(Run& run, const ApplyContext& context) {
   run.record->dropped = true;
   run.pool->names.erase(run.pool->names.find(run.record->name));
   book_.touch(run);
@@ -376,7 +376,7 @@ void Runs::drop(Run& run, const ApplyContext& context) {
 // Advances a run after a change: ends the tasks that can no longer run, and finishes the run if it
 // is done. A dropped run is deleted, but only when no worker can still be running one of its tasks,
 // because such a task holds resources and locks.
-void Runs::work(Run& run, const ApplyContext& context) {
+void RunLifecycle::work(Run& run, const ApplyContext& context) {
   book_.bump_wake_count();
   ++run.pool->changes;
   book_.touch(run);
@@ -400,7 +400,7 @@ void Runs::work(Run& run, const ApplyContext& context) {
   schedule(run);
 }
 
-bool Runs::purge(Run& run) {
+bool RunLifecycle::purge(Run& run) {
   const std::string tasks = run_key(Kind::kTask, run.number);
   for (;; --steps_left_) {
     KeyParts parts;
@@ -428,7 +428,7 @@ bool Runs::purge(Run& run) {
 
 // Updates the run's two timers: its deadline, and the timer that continues cancelling or erasing
 // its tasks if one log entry was not enough.
-void Runs::schedule(Run& run) {
+void RunLifecycle::schedule(Run& run) {
   const std::string key = run_key(Kind::kRun, run.number);
   const Stamp deadline = deadline_of(*run.record);
   if (deadline != run.deadline) {
@@ -451,13 +451,13 @@ void Runs::schedule(Run& run) {
   }
 }
 
-void Runs::schedule_all() {
+void RunLifecycle::schedule_all() {
   for (const auto& [number, run] : book_.runs()) {
     schedule(*book_.find_run(number));
   }
 }
 
-void Runs::pass_deadline(Run& run, const ApplyContext& context) {
+void RunLifecycle::pass_deadline(Run& run, const ApplyContext& context) {
   if (run.record->state == RunState::kEnded) {
     drop(run, context);
     return;

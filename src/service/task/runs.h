@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Runs: handles the commands that create, change, retry, cancel and drop a run, and the follow-up
-// work after each change.
+// RunLifecycle: handles the commands that create, change, retry, cancel and drop a run, and the
+// follow-up work after each change.
 //
 // Long operations, such as cancelling or erasing a run, are incremental: one command handles at
 // most kTaskStepMax tasks. If work is left, the run sets a timer, which makes the leader propose
@@ -18,9 +18,9 @@
 
 namespace quorate::service::task {
 
-class Runs {
+class RunLifecycle {
  public:
-  Runs(Table& table, Due& due, Book& book, Tasks& tasks)
+  RunLifecycle(Table& table, DeadlineQueue& due, SchedulerIndex& book, TaskLifecycle& tasks)
       : table_(table), due_(due), book_(book), tasks_(tasks) {}
 
   // Large runs are cancelled or erased over several commands, to keep each command short. Sets how
@@ -45,10 +45,10 @@ class Runs {
   [[nodiscard]] bool has_steps() const { return steps_left_ > 0; }
 
  private:
-  void configure(Run& run, const Plan& plan);
+  void configure(Run& run, const SettingsUpdate& plan);
   [[nodiscard]] Status check_tasks(const Run* run, const Submit& command, uint64_t first,
                                    size_t known) const;
-  [[nodiscard]] Status check_shared(const Run* run, const Plan& plan) const;
+  [[nodiscard]] Status check_shared(const Run* run, const SettingsUpdate& plan) const;
   // Returns the definition of a task, so that it can be run again. Fails if the task has not ended,
   // or if its dependencies are not satisfied.
   [[nodiscard]] Result<Submit::Task> task_to_retry(const Run& run, TaskNumber number) const;
@@ -59,9 +59,9 @@ class Runs {
   void schedule(Run& run);
 
   Table& table_;
-  Due& due_;
-  Book& book_;
-  Tasks& tasks_;
+  DeadlineQueue& due_;
+  SchedulerIndex& book_;
+  TaskLifecycle& tasks_;
   uint64_t steps_left_ = 0;
 };
 

@@ -24,13 +24,14 @@ class TaskRuns : public TaskParts {
   }
 
   const std::vector<Submit::Task> three{3};
-  Runs runs{table, due, book, tasks};
+  RunLifecycle runs{table, due, book, tasks};
 };
 
 TEST_F(TaskRuns, a_submission_may_be_repeated_but_must_leave_no_gap) {
-  EXPECT_EQ(std::get<Submitted>(apply(Submit{.run = "r", .tasks = three})), (Submitted{1, 3, 0}));
-  EXPECT_EQ(std::get<Submitted>(apply(Submit{.run = "r", .first = 3, .tasks = three})),
-            (Submitted{3, 2, 1}));
+  EXPECT_EQ(std::get<SubmitResult>(apply(Submit{.run = "r", .tasks = three})),
+            (SubmitResult{1, 3, 0}));
+  EXPECT_EQ(std::get<SubmitResult>(apply(Submit{.run = "r", .first = 3, .tasks = three})),
+            (SubmitResult{3, 2, 1}));
   EXPECT_EQ(refusal_of(apply(Submit{.run = "r", .first = 7, .tasks = three})),
             Code::kPreconditionFailed);
   EXPECT_EQ(refusal_of(apply(Submit{.run = "new", .tasks = {{.after = {TaskNumber(1)}}}})),
@@ -84,7 +85,7 @@ TEST_F(TaskRuns, a_retry_is_refused_unless_its_name_is_free_and_short_enough) {
   const std::string longest(limits::kNameBytesMax, 'x');
   make_run(longest);
   EXPECT_EQ(refusal_of(apply(Rerun{.run = longest})), Code::kTooLarge);
-  EXPECT_EQ(std::get<Retried>(apply(rerun)), Retried{"r-retry-4"});
+  EXPECT_EQ(std::get<RerunResult>(apply(rerun)), RerunResult{"r-retry-4"});
 }
 
 TEST_F(TaskRuns, the_number_of_distinct_requirements_per_pool_is_limited) {

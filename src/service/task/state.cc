@@ -25,7 +25,7 @@ Answer State::apply(const Command& command, const ApplyContext& context) {
 }
 
 // Any command may add a task or free resources, so every successful command ends by assigning tasks
-// to the workers in push mode, which receive tasks without polling (Take::push).
+// to the workers in push mode, which receive tasks without polling (LeaseTasks::push).
 template <class V>
 Answer State::run(const V& command, const ApplyContext& context) {
   Answer answer;
@@ -40,7 +40,7 @@ Answer State::run(const V& command, const ApplyContext& context) {
   return answer;
 }
 
-Answer State::run(const Take& command, const ApplyContext& context) {
+Answer State::run(const LeaseTasks& command, const ApplyContext& context) {
   const Result<NewLeases> leases = dispatcher_.lease_tasks(command, context);
   RETURN_IF_ERROR(leases);
   book_.save(suites_.hand());  // write first: a later write would invalidate the result's views
@@ -52,7 +52,7 @@ Answer State::run(const Take& command, const ApplyContext& context) {
 Answer State::run(const RunDue& command, const ApplyContext& context) {
   const Stamp through = std::min(command.through, context.at);
   const RenewedLeases renewed(command.heard);
-  Ran ran;
+  RunDueResult ran;
   for (; ran.count < command.limit && runs_.has_steps() && dispatcher_.may_search() &&
          due_.next() <= through;
        ++ran.count) {
@@ -89,7 +89,7 @@ std::string State::due_command(Stamp now) const {
   return command;
 }
 
-DueStep State::due_step(Stamp now, const Heard& heard) const {
+ExpiryStep State::due_step(Stamp now, const HeartbeatView& heard) const {
   const auto lease_of = [this](std::string_view item) {
     KeyParts parts;
     (void)parse_key(item, parts);
@@ -102,7 +102,7 @@ DueStep State::due_step(Stamp now, const Heard& heard) const {
 }
 
 void State::subjects(const Query& query, std::vector<std::string>& out) const {
-  if (const Beat* const beat = std::get_if<Beat>(&query)) {
+  if (const Heartbeat* const beat = std::get_if<Heartbeat>(&query)) {
     const Worker* const worker = book_.find_worker(beat->pool, beat->worker);
     if (worker != nullptr &&
         (beat->instance.none() || beat->instance == worker->record->instance)) {
@@ -194,14 +194,14 @@ std::string_view reason_of(const RunRecord& run) {
 // Returns the failure message of an attempt. A worker that stops a task for a timeout always
 // reports a message. A timeout without a message therefore came from the cluster's own deadline
 // (result_deadline() in tasks.cc).
-std::string_view message_of(const Try& last) {
+std::string_view message_of(const AttemptRecord& last) {
   if (last.verdict == Verdict::kTimedOut && last.message.empty()) {
     return "its worker did not stop it in time";
   }
   return last.message;
 }
 
-TaskResult result_of(const Attempt& attempt, const Try& last, bool details) {
+TaskResult result_of(const Attempt& attempt, const AttemptRecord& last, bool details) {
   return {.attempt = last.token.none() ? Attempt() : attempt,
           .verdict = last.verdict,
           .duration = last.duration,
@@ -211,39 +211,39 @@ TaskResult result_of(const Attempt& attempt, const Try& last, bool details) {
           .output_size = last.output_size};
 }
 
-bool is_wanted(const TaskView& task, Results::Which which) {
+bool is_wanted(const TaskView& task, ListResults::StateFilter which) {
   const Verdict verdict = task.result.verdict;
   switch (which) {
-    case Results::Which::kAll: return true;
-    case Results::Which::kFailed:
+    case ListResults::StateFilter::kAll: return true;
+    case ListResults::StateFilter::kFailed:
       return task.state == TaskState::kEnded && !is_success(verdict) &&
              verdict != Verdict::kCancelled;
-    case Results::Which::kFlaky: return task.flaky;
-    case Results::Which::kRunning: return task.state == TaskState::kRunning;
-    case Results::Which::kEnded: return task.state == TaskState::kEnded;
-    case Results::Which::kWaiting: return task.state < TaskState::kRunning;
+    case ListResults::StateFilter::kFlaky: return task.flaky;
+    case ListResults::StateFilter::kRunning: return task.state == TaskState::kRunning;
+    case ListResults::StateFilter::kEnded: return task.state == TaskState::kEnded;
+    case ListResults::StateFilter::kWaiting: return task.state < TaskState::kRunning;
   }
   return false;
 }
 
-bool is_wanted(const RunRecord& run, List::Which which) {
+bool is_wanted(const RunRecord& run, List::StateFilter which) {
   switch (which) {
-    case List::Which::kAll: return true;
-    case List::Which::kRunning: return run.state != RunState::kEnded;
-    case List::Which::kFailed:
+    case List::StateFilter::kAll: return true;
+    case List::StateFilter::kRunning: return run.state != RunState::kEnded;
+    case List::StateFilter::kFailed:
       if (run.outcome == RunOutcome::kNone) {
         return run.counts.failed + run.counts.lost > 0;
       }
       return run.outcome == RunOutcome::kFailed || run.outcome == RunOutcome::kTimedOut;
-    case List::Which::kPassed: return run.outcome == RunOutcome::kPassed;
-    case List::Which::kCancelled: return run.outcome == RunOutcome::kCancelled;
+    case List::StateFilter::kPassed: return run.outcome == RunOutcome::kPassed;
+    case List::StateFilter::kCancelled: return run.outcome == RunOutcome::kCancelled;
   }
   return false;
 }
 
 // ---- runs ---------------------------------------------------------------------------------------
 
-RunView view_of(const Book& book, const Run& run, Holdups& holdups) {
+RunView view_of(const SchedulerIndex& book, const Run& run, WaitExplainer& holdups) {
   const RunRecord& record = *run.record;
   RunView view = {.name = record.name,
                   .pool = record.pool,
@@ -266,33 +266,33 @@ RunView view_of(const Book& book, const Run& run, Holdups& holdups) {
   return view;
 }
 
-Answer answer(const Book& book, const Info& query) {
+Answer answer(const SchedulerIndex& book, const Info& query) {
   const Run* const run = book.find_run(query.pool, query.run);
-  Holdups holdups;
+  WaitExplainer holdups;
   if (run == nullptr) {
     return no_such_run();
   }
   return view_of(book, *run, holdups);
 }
 
-Answer answer(const Book& book, const Wait& query) {
+Answer answer(const SchedulerIndex& book, const Wait& query) {
   const Run* const run = book.find_run(query.pool, query.run);
   if (run == nullptr) {
     return no_such_run();
   }
   const RunRecord& record = *run->record;
   if (record.state != RunState::kEnded) {
-    return Ended();
+    return WaitResult();
   }
-  return Ended{true, record.outcome, record.counts};
+  return WaitResult{true, record.outcome, record.counts};
 }
 
 // Runs are listed newest first, and the cursor for the next page is a creation time in
 // milliseconds. So a page includes all runs that were created in the same millisecond as its last
 // run, even beyond the limit. Otherwise the next page would skip them.
-Answer answer(const Book& book, const List& query) {
+Answer answer(const SchedulerIndex& book, const List& query) {
   RunPage page;
-  Holdups holdups;
+  WaitExplainer holdups;
   for (auto at = book.runs().rbegin(); at != book.runs().rend(); ++at) {
     const RunRecord& record = *at->second.record;
     const auto created = static_cast<uint64_t>(record.created_at.millis());
@@ -313,9 +313,9 @@ Answer answer(const Book& book, const List& query) {
 
 // ---- tasks --------------------------------------------------------------------------------------
 
-TaskView view_of(const Book& book, const Run& run, const Task& task, bool details) {
-  const Course& course = task.course;
-  const Try& last = course.last;
+TaskView view_of(const SchedulerIndex& book, const Run& run, const Task& task, bool details) {
+  const TaskStatus& course = task.course;
+  const AttemptRecord& last = course.last;
   const bool is_blocked = run.blocked.contains(task.number) || run.doomed.contains(task.number);
   TaskView view = {.task = task.number,
                    .name = task.spec.name,
@@ -335,10 +335,10 @@ TaskView view_of(const Book& book, const Run& run, const Task& task, bool detail
     return view;
   }
   view.result.value = last.value;
-  const std::string tries = task_key(run.number, task.number, Part::kTry);
+  const std::string tries = task_key(run.number, task.number, TaskRecordKind::kTry);
   for (Table::Cursor at = book.table().at_or_after(tries);
        at.valid() && at.key().starts_with(tries); at.next()) {
-    const Try other = parsed<Try>(at.record());
+    const AttemptRecord other = parsed<AttemptRecord>(at.record());
     view.others.push_back({result_of({run.number, task.number, other.token}, other, true),
                            other.superseded, other.worker, other.started_at});
   }
@@ -346,7 +346,8 @@ TaskView view_of(const Book& book, const Run& run, const Task& task, bool detail
 }
 
 // Explains why a task has not started. The text is empty if the task is not waiting.
-Sentence why_of(const Book& book, const Run& run, const Task& task, Holdups& holdups) {
+OwnedText why_of(const SchedulerIndex& book, const Run& run, const Task& task,
+                 WaitExplainer& holdups) {
   constexpr size_t kNamedMax = 8;  // dependencies listed by number; each costs a lookup
   if (task.course.state == TaskState::kDelayed) {
     return {std::string(kWhyDelayed)};
@@ -388,13 +389,13 @@ size_t size_of(const TaskView& task) {
   return bytes;
 }
 
-Answer answer(const Book& book, const Results& query) {
+Answer answer(const SchedulerIndex& book, const ListResults& query) {
   const Run* const run = book.find_run(query.pool, query.run);
   if (run == nullptr) {
     return no_such_run();
   }
   TaskPage page;
-  Holdups holdups;
+  WaitExplainer holdups;
   size_t bytes = 0;
   uint64_t scanned = 0;
   // `query.after` comes from the client, so adding 1 may overflow. `at > query.after` detects that.
@@ -417,7 +418,7 @@ Answer answer(const Book& book, const Results& query) {
   return page;
 }
 
-Answer answer(const Book& book, const Events& query) {
+Answer answer(const SchedulerIndex& book, const ListEvents& query) {
   const Run* const run = book.find_run(query.pool, query.run);
   if (run == nullptr) {
     return no_such_run();
@@ -443,12 +444,12 @@ Answer answer(const Book& book, const Events& query) {
 
 // Lists the tasks of a run with their verdicts, for an audit. The list is built from the task
 // records and not from the run's counters, so that clients can use it to verify those counters.
-Answer answer(const Book& book, const Audit& query) {
+Answer answer(const SchedulerIndex& book, const Audit& query) {
   const Run* const run = book.find_run(query.pool, query.run);
   if (run == nullptr) {
     return no_such_run();
   }
-  ProofPage page = {.state = run->record->state,
+  AuditPage page = {.state = run->record->state,
                     .submitted = run->record->tasks,
                     .ended = run->record->counts.ended()};
   for (uint64_t at = query.after + 1; at > query.after && at <= run->record->tasks; ++at) {
@@ -457,18 +458,18 @@ Answer answer(const Book& book, const Audit& query) {
       break;
     }
     const TaskNumber number(static_cast<uint32_t>(at));
-    const Course course = book.course_of(run->number, number);
+    const TaskStatus course = book.course_of(run->number, number);
     const bool has_ended = course.state == TaskState::kEnded;
-    Proof proof = {.task = number, .tries = course.tries};
+    AuditEntry proof = {.task = number, .tries = course.tries};
     if (has_ended) {
       proof.verdict = course.last.verdict;
       proof.token = course.last.token;
       proof.counted = course.changed;
     }
-    const std::string tries = task_key(run->number, number, Part::kTry);
+    const std::string tries = task_key(run->number, number, TaskRecordKind::kTry);
     for (Table::Cursor one = book.table().at_or_after(tries);
          one.valid() && one.key().starts_with(tries); one.next()) {
-      if (parsed<Try>(one.record()).superseded) {
+      if (parsed<AttemptRecord>(one.record()).superseded) {
         ++proof.superseded;
       }
     }
@@ -479,7 +480,7 @@ Answer answer(const Book& book, const Audit& query) {
 
 // ---- workers ------------------------------------------------------------------------------------
 
-Answer answer(const Book& book, const Workers& query) {
+Answer answer(const SchedulerIndex& book, const ListWorkers& query) {
   std::vector<const Worker*> all;
   for (const auto& [pool_name, pool] : book.pools()) {
     if (!query.pool.empty() && pool_name != query.pool) {
@@ -522,11 +523,11 @@ Answer answer(const Book& book, const Workers& query) {
 // attempts are included even if the heartbeat does not mention them, for example because the worker
 // has not received them yet. Their resources and locks stay reserved until the worker confirms that
 // they are not running.
-Answer answer(const Book& book, const Beat& query) {
+Answer answer(const SchedulerIndex& book, const Heartbeat& query) {
   const Result<const Worker*> found = book.find_instance(query.pool, query.worker, query.instance);
   RETURN_IF_ERROR(found);
   const Worker& worker = **found;
-  Beaten beaten = {.draining = worker.record->draining};
+  HeartbeatResult beaten = {.draining = worker.record->draining};
   for (const Attempt& attempt : query.held) {
     const auto batch = worker.batches.find({attempt.run, attempt.token});
     if (batch == worker.batches.end() || !batch->second.tasks.contains(attempt.task) ||
@@ -543,13 +544,13 @@ Answer answer(const Book& book, const Beat& query) {
   return beaten;
 }
 
-Answer answer(const Book& book, const Next& query) {
+Answer answer(const SchedulerIndex& book, const FetchLeases& query) {
   const Result<const Worker*> found = book.find_instance(query.pool, query.worker, query.instance);
   RETURN_IF_ERROR(found);
   return taken_of(book, leased_after(book, **found, query.after));
 }
 
-Answer answer(const Book& book, const Stats&) {
+Answer answer(const SchedulerIndex& book, const Stats&) {
   Usage usage = {
       .runs = book.runs().size(), .workers = book.workers(), .bytes = book.table().bytes()};
   for (const auto& [number, run] : book.runs()) {

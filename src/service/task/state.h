@@ -5,14 +5,15 @@
 // command, timer and restored record to the right one. A component uses only those in lower rows:
 //
 //   Dispatcher       the commands of workers, and scheduling (choice.h)
-//   Runs             the commands on runs; long ones, such as cancelling, proceed in steps
-//   Tasks            the life cycle of one task
-//   Book    Suites   pools, runs and workers in memory; the durations of tests
-//   Table   Due      the records, and their timers
+//   RunLifecycle             the commands on runs; long ones, such as cancelling, proceed in steps
+//   TaskLifecycle            the life cycle of one task
+//   SchedulerIndex    SuiteHistory   pools, runs and workers in memory; the durations of tests
+//   Table   DeadlineQueue      the records, and their timers
 //
 // Invariants:
 //   1. A rejected command changes nothing.
-//   2. The contents of Book, Suites and Due can be rebuilt from the Table.
+//   2. The contents of SchedulerIndex, SuiteHistory and DeadlineQueue can be rebuilt from the
+//      Table.
 #pragma once
 
 #include <cstdint>
@@ -67,7 +68,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
   [[nodiscard]] std::string due_command(Stamp now) const;
-  [[nodiscard]] DueStep due_step(Stamp now, const Heard& heard) const;
+  [[nodiscard]] ExpiryStep due_step(Stamp now, const HeartbeatView& heard) const;
   void subjects(const Query& query, std::vector<std::string>& out) const;
   [[nodiscard]] bool has_subject(std::string_view subject) const;
 
@@ -87,21 +88,21 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
  private:
   template <class V>
   Answer run(const V& command, const ApplyContext& context);
-  Answer run(const Take& command, const ApplyContext& context);
+  Answer run(const LeaseTasks& command, const ApplyContext& context);
   Answer run(const RunDue& command, const ApplyContext& context);
   // Processes the earliest timer, and returns the name of the affected pool.
   std::string run_first_due(const RenewedLeases& renewed, const ApplyContext& context);
   bool on_restored(std::string_view key, std::string_view record) override;
 
   Table table_;
-  Due due_;  // the timers; each is named by a key of table_
-  Book book_;
-  Suites suites_{table_};
-  Tasks tasks_{table_, due_, book_, suites_};
-  Runs runs_{table_, due_, book_, tasks_};
+  DeadlineQueue due_;  // the timers; each is named by a key of table_
+  SchedulerIndex book_;
+  SuiteHistory suites_{table_};
+  TaskLifecycle tasks_{table_, due_, book_, suites_};
+  RunLifecycle runs_{table_, due_, book_, tasks_};
   Dispatcher dispatcher_{table_, due_, book_, tasks_, runs_};
 };
 
-static_assert(Machine<State> && Leased<State>);
+static_assert(Machine<State> && HasLeases<State>);
 
 }  // namespace quorate::service::task

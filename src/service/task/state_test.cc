@@ -82,7 +82,7 @@ std::optional<T> given(const Line& line, std::string_view option) {
 class TaskScript final : public MachineScript<State> {
   std::string run_verb(const Line& line) override {
     if (line.verb == "due") {
-      return run_due<Ran>();
+      return run_due<RunDueResult>();
     }
     if (line.verb == "work") {
       return work(line);
@@ -105,8 +105,8 @@ class TaskScript final : public MachineScript<State> {
   std::string work(const Line& line) {
     std::map<uint64_t, uint64_t> tasks;
     for (uint64_t left = line.arg_number(1); left > 0; --left) {
-      const Answer answer = apply(Take{.worker = line.arg(0), .number = ++takes_});
-      for (const Lease& lease : std::get<Taken>(answer).tasks) {
+      const Answer answer = apply(LeaseTasks{.worker = line.arg(0), .number = ++takes_});
+      for (const Lease& lease : std::get<LeaseResult>(answer).tasks) {
         const Attempt attempt = lease.attempt;  // the next command invalidates the answer's views
         ++tasks[attempt.run.value()];
         (void)apply(Report{.results = {{.attempt = attempt, .verdict = Verdict::kPassed}}});
@@ -124,11 +124,11 @@ class TaskScript final : public MachineScript<State> {
   std::string why(std::string_view run) {
     std::string said;
     const Answer info = ask(Info{.run = run});
-    for (const Holdup& holdup : std::get<RunView>(info).waits) {
+    for (const WaitReason& holdup : std::get<RunView>(info).waits) {
       said +=
           text(holdup.tasks) + (holdup.is_stuck ? " stuck: " : " wait: ") + holdup.why.text + "\n";
     }
-    const Answer page = ask(Results{.run = run, .which = Results::Which::kWaiting});
+    const Answer page = ask(ListResults{.run = run, .which = ListResults::StateFilter::kWaiting});
     for (const TaskView& task : std::get<TaskPage>(page).tasks) {
       said += "  " + std::string(task.name) + ": " + task.why.text + "\n";
     }
@@ -137,7 +137,7 @@ class TaskScript final : public MachineScript<State> {
 
   // --- From a line to a verb -----------------------------------------------------------------
 
-  static Plan plan_of(const Line& line) {
+  static SettingsUpdate plan_of(const Line& line) {
     return {.priority = given<uint64_t>(line, "priority"),
             .weight = given<uint64_t>(line, "weight"),
             .failures_max = given<uint64_t>(line, "failures"),
@@ -183,10 +183,10 @@ class TaskScript final : public MachineScript<State> {
 
   // By default, the worker claims to hold all tasks that it has taken and not yet reported.
   Command parse_take(const Line& line) {
-    Take take{.worker = line.arg(0),
-              .number = line.option_number("number", ++takes_),
-              .limit = line.option_number("limit", 1),
-              .push = is_set(line, "push")};
+    LeaseTasks take{.worker = line.arg(0),
+                    .number = line.option_number("number", ++takes_),
+                    .limit = line.option_number("limit", 1),
+                    .push = is_set(line, "push")};
     if (!line.has("held")) {
       take.held.assign(held_[line.arg(0)].begin(), held_[line.arg(0)].end());
     }
@@ -257,7 +257,7 @@ class TaskScript final : public MachineScript<State> {
     if (line.verb == "return") {
       const Attempt attempt = attempt_of(line.arg(0));
       forget(attempt);
-      return Return{
+      return ReturnTasks{
           .attempts = {attempt}, .unfit = line.has("unfit"), .reason = option_text(line, "unfit")};
     }
     if (line.verb == "report") {
@@ -280,24 +280,25 @@ class TaskScript final : public MachineScript<State> {
       return Wait{.run = line.arg(0)};
     }
     if (line.verb == "list") {
-      return List{.which = value_named<List::Which>(line.option("which", "all"))};
+      return List{.which = value_named<List::StateFilter>(line.option("which", "all"))};
     }
     if (line.verb == "results") {
-      return Results{.run = line.arg(0),
-                     .which = value_named<Results::Which>(line.option("which", "all")),
-                     .details = is_set(line, "details"),
-                     .after = line.option_number("after", 0),
-                     .limit = line.option_number("limit", 0)};
+      return ListResults{
+          .run = line.arg(0),
+          .which = value_named<ListResults::StateFilter>(line.option("which", "all")),
+          .details = is_set(line, "details"),
+          .after = line.option_number("after", 0),
+          .limit = line.option_number("limit", 0)};
     }
     if (line.verb == "events") {
-      return Events{.run = line.arg(0),
-                    .after = Sequence(line.option_number("after", 0)),
-                    .only_ends = is_set(line, "ends"),
-                    .limit = line.option_number("limit", 0),
-                    .values = is_set(line, "values")};
+      return ListEvents{.run = line.arg(0),
+                        .after = Sequence(line.option_number("after", 0)),
+                        .only_ends = is_set(line, "ends"),
+                        .limit = line.option_number("limit", 0),
+                        .values = is_set(line, "values")};
     }
     if (line.verb == "workers") {
-      return Workers{};
+      return ListWorkers{};
     }
     if (line.verb == "audit") {
       return Audit{.run = line.arg(0)};
@@ -307,11 +308,11 @@ class TaskScript final : public MachineScript<State> {
     }
     if (line.verb == "beat") {
       const std::set<Attempt>& held = held_[line.arg(0)];
-      return Beat{.worker = line.arg(0), .held = {held.begin(), held.end()}};
+      return Heartbeat{.worker = line.arg(0), .held = {held.begin(), held.end()}};
     }
     if (line.verb == "next") {
       taker_ = line.arg(0);
-      return Next{.worker = line.arg(0), .after = last_[line.arg(0)]};
+      return FetchLeases{.worker = line.arg(0), .after = last_[line.arg(0)]};
     }
     if (line.verb == "stats") {
       return Stats{};
@@ -325,18 +326,20 @@ class TaskScript final : public MachineScript<State> {
     return std::visit([&](const auto& fields) { return show(fields); }, answer);
   }
   static std::string show(const Status& status) { return status.to_string(); }
-  static std::string show(const Submitted& answer) {
+  static std::string show(const SubmitResult& answer) {
     return text(answer.added) + " added from " + text(answer.first) +
            (answer.known == 0 ? "" : ", " + text(answer.known) + " known");
   }
-  static std::string show(const Configured& answer) { return answer.created ? "made" : "changed"; }
-  static std::string show(const Cancelled& answer) { return "cancelled " + text(answer.count); }
-  static std::string show(const Retried& answer) { return std::string(answer.run); }
-  static std::string show(const Dropped&) { return "gone"; }
-  static std::string show(const Registered& answer) {
+  static std::string show(const ConfigureResult& answer) {
+    return answer.created ? "made" : "changed";
+  }
+  static std::string show(const CancelResult& answer) { return "cancelled " + text(answer.count); }
+  static std::string show(const RerunResult& answer) { return std::string(answer.run); }
+  static std::string show(const DropResult&) { return "gone"; }
+  static std::string show(const RegisterResult& answer) {
     return "instance " + text(answer.instance.value());
   }
-  std::string show(const Taken& answer) {
+  std::string show(const LeaseResult& answer) {
     std::string said;
     last_[taker_] = answer.last;
     for (const Lease& lease : answer.tasks) {
@@ -350,18 +353,20 @@ class TaskScript final : public MachineScript<State> {
   static std::string text_of_attempt(const Attempt& attempt) {
     return service::task::text_of(attempt);
   }
-  static std::string show(const Returned& answer) { return "returned " + text(answer.count); }
-  static std::string show(const Reported& answer) {
+  static std::string show(const ReturnResult& answer) { return "returned " + text(answer.count); }
+  static std::string show(const ReportResult& answer) {
     std::string said;
-    for (const Fate fate : answer.fates) {
+    for (const Disposition fate : answer.fates) {
       said += (said.empty() ? "" : " ") + named(fate);
     }
     return said;
   }
-  static std::string show(const Drained& answer) { return text(answer.running) + " running"; }
-  static std::string show(const Left& answer) { return text(answer.running) + " run elsewhere"; }
-  static std::string show(const Ran& answer) { return text(answer.count); }
-  static std::string show(const Beaten& answer) {
+  static std::string show(const DrainResult& answer) { return text(answer.running) + " running"; }
+  static std::string show(const LeaveResult& answer) {
+    return text(answer.running) + " run elsewhere";
+  }
+  static std::string show(const RunDueResult& answer) { return text(answer.count); }
+  static std::string show(const HeartbeatResult& answer) {
     std::string said = answer.draining ? "draining" : "alive";
     for (const Attempt& attempt : answer.stop) {
       said += ", stop " + text_of_attempt(attempt);
@@ -386,7 +391,7 @@ class TaskScript final : public MachineScript<State> {
     }
     return said;
   }
-  static std::string show(const Ended& answer) {
+  static std::string show(const WaitResult& answer) {
     return answer.ended ? named(answer.outcome) + show(answer.counts) : "it has not ended";
   }
   static std::string show(const RunPage& answer) {
@@ -434,9 +439,9 @@ class TaskScript final : public MachineScript<State> {
     }
     return said + (answer.more ? "more" : "end");
   }
-  static std::string show(const ProofPage& answer) {
+  static std::string show(const AuditPage& answer) {
     std::string said;
-    for (const Proof& proof : answer.tasks) {
+    for (const AuditEntry& proof : answer.tasks) {
       said += text(proof.task.value()) + " " + named(proof.verdict) + " leased " +
               text(proof.token.value()) + " counted " + text(proof.counted.value()) + " tries " +
               text(proof.tries) +
@@ -483,7 +488,7 @@ TEST(task_state, a_damaged_snapshot_leaves_an_empty_state_machine) {
   };
   apply(Register{.worker = "w", .cpu = 2});
   apply(Submit{.run = "r", .tasks = {{.name = "a"}, {.name = "b", .after = {TaskNumber(1)}}}});
-  apply(Take{.worker = "w", .number = 1, .limit = 2});
+  apply(LeaseTasks{.worker = "w", .number = 1, .limit = 2});
   expect_cut_images_to_be_refused(state);
 }
 
@@ -499,17 +504,17 @@ TEST(task_state, attempts_of_another_pool_are_not_found) {
   apply(Submit{.run = "r", .pool = "a", .tasks = {{.name = "t"}}});
   apply(Register{.worker = "w", .pool = "a"});
   apply(Register{.worker = "w", .pool = "b"});
-  const Answer taken = apply(Take{.worker = "w", .pool = "a", .number = 1});
-  const Attempt attempt = std::get<Taken>(taken).tasks.at(0).attempt;
+  const Answer taken = apply(LeaseTasks{.worker = "w", .pool = "a", .number = 1});
+  const Attempt attempt = std::get<LeaseResult>(taken).tasks.at(0).attempt;
 
-  apply(Return{.pool = "b", .attempts = {attempt}});
+  apply(ReturnTasks{.pool = "b", .attempts = {attempt}});
   EXPECT_EQ(counts().running, 1u);
   const Answer reported =
       apply(Report{.pool = "b", .results = {{.attempt = attempt, .verdict = Verdict::kPassed}}});
-  EXPECT_EQ(std::get<Reported>(reported).fates.at(0), Fate::kUnknown);
+  EXPECT_EQ(std::get<ReportResult>(reported).fates.at(0), Disposition::kUnknown);
   EXPECT_EQ(counts().running, 1u);
   apply(Leave{.worker = "w", .pool = "a"});
-  apply(Take{.worker = "w", .pool = "b", .number = 1, .held = {attempt}});
+  apply(LeaseTasks{.worker = "w", .pool = "b", .number = 1, .held = {attempt}});
   EXPECT_EQ(counts().waiting, 1u) << "no worker of its pool has it";
   state.check_invariants();
 }

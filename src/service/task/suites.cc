@@ -16,7 +16,7 @@ constexpr int kForgetAmong = 16;
 
 // Updates a test's statistics with one outcome. A failed test may have ended early, so a failure
 // does not change the test's expected duration, unless this is its first run.
-void Suites::remember(const std::string& key, const Outcome& outcome, Stamp at) {
+void SuiteHistory::remember(const std::string& key, const Outcome& outcome, Stamp at) {
   const auto before = table_.find(key);
   TestRecord test = before.has_value() ? parsed<TestRecord>(*before) : TestRecord();
   if (test.runs == 0) {
@@ -51,7 +51,7 @@ void Suites::remember(const std::string& key, const Outcome& outcome, Stamp at) 
 
 // Evicts the statistics of one test if too many are stored. To approximate LRU, it examines
 // kForgetAmong tests, starting at the cursor hand_, and picks the least recently run.
-void Suites::forget_a_test() {
+void SuiteHistory::forget_a_test() {
   if (tests_ <= tests_max_) {
     return;
   }
@@ -73,18 +73,18 @@ void Suites::forget_a_test() {
   --tests_;
 }
 
-void Suites::clear() {
+void SuiteHistory::clear() {
   tests_ = 0;
   hand_.clear();
 }
 
-bool Suites::restore(std::string_view record) {
+bool SuiteHistory::restore(std::string_view record) {
   TestRecord test;
   ++tests_;
   return read_value(record, test);
 }
 
-Duration Suites::expected(std::string_view key) const {
+Duration SuiteHistory::expected(std::string_view key) const {
   const auto test = table_.find(key);
   if (!test.has_value()) {
     return Duration();
@@ -92,7 +92,7 @@ Duration Suites::expected(std::string_view key) const {
   return parsed<TestRecord>(*test).expected;
 }
 
-HistoryPage Suites::page(const History& query) const {
+HistoryPage SuiteHistory::page(const History& query) const {
   HistoryPage page;
   const std::string suite = test_key(query.pool, query.suite);
   uint64_t scanned = 0;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
-// Suites: the durations and recent results of the tests of each suite. The durations decide which
-// task starts first, and how many tasks share a batch.
+// SuiteHistory: the durations and recent results of the tests of each suite. The durations decide
+// which task starts first, and how many tasks share a batch.
 //
 // Invariant: the table has at most kTaskHistoryMax tests.
 #pragma once
@@ -16,7 +16,7 @@
 
 namespace quorate::service::task {
 
-class Suites {
+class SuiteHistory {
  public:
   struct Outcome {
     Duration duration = {};
@@ -24,7 +24,7 @@ class Suites {
     bool is_flaky = false;
   };
 
-  explicit Suites(Table& table, size_t tests_max = limits::kTaskHistoryMax)
+  explicit SuiteHistory(Table& table, size_t tests_max = limits::kTaskHistoryMax)
       : table_(table), tests_max_(tests_max) {}
 
   // Records a result in the history of a test; `key` comes from test_key(). If too many tests are

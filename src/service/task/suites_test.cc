@@ -10,7 +10,7 @@ namespace {
 
 class TaskSuites : public ::testing::Test {
  protected:
-  void ran(std::string_view name, const Suites::Outcome& outcome = {}) {
+  void ran(std::string_view name, const SuiteHistory::Outcome& outcome = {}) {
     now = now + Duration::seconds(1);
     suites.remember(test_key("p", "s", name), outcome, now);
   }
@@ -27,7 +27,7 @@ class TaskSuites : public ::testing::Test {
 
   Stamp now;
   Table table;
-  Suites suites{table, 3};
+  SuiteHistory suites{table, 3};
 };
 
 TEST_F(TaskSuites, a_failure_does_not_change_a_known_duration) {

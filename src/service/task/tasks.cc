@@ -58,8 +58,8 @@ Stamp result_deadline(const Submit::Task& task, Stamp started_at) {
   return started_at + task.time_limit + kResultGrace;
 }
 
-void enter_stopping(Run& run, const Task& task, const Try& attempt) {
-  Shape& shape = run.pool->shape_of(task.spec);
+void enter_stopping(Run& run, const Task& task, const AttemptRecord& attempt) {
+  RequirementClass& shape = run.pool->shape_of(task.spec);
   ++shape.tasks;
   run.stopping.emplace(task.number, attempt.token);
   run.occupy(task.number, attempt, shape);
@@ -71,8 +71,8 @@ void enter_stopping(Run& run, const Task& task, const Try& attempt) {
 
 // Adds a task to the in-memory counters and indexes that match its state. leave() is the exact
 // inverse.
-void Tasks::enter(Run& run, const Task& task) {
-  const Course& course = task.course;
+void TaskLifecycle::enter(Run& run, const Task& task) {
+  const TaskStatus& course = task.course;
   RunRecord& record = *run.record;
   if (!course.changed.none()) {
     auto& events = course.state == TaskState::kEnded ? run.ended : run.changed;
@@ -86,10 +86,10 @@ void Tasks::enter(Run& run, const Task& task) {
     return;
   }
   record.expected_left = record.expected_left + counted(task.spec.expected);
-  Shape& shape = run.pool->shape_of(task.spec);
+  RequirementClass& shape = run.pool->shape_of(task.spec);
   ++shape.tasks;
   if (course.until != Stamp()) {
-    due_.add(course.until, task_key(run.number, task.number, Part::kCourse));
+    due_.add(course.until, task_key(run.number, task.number, TaskRecordKind::kCourse));
   }
   if (course.state == TaskState::kRunning) {
     ++record.counts.running;
@@ -103,8 +103,8 @@ void Tasks::enter(Run& run, const Task& task) {
   }
 }
 
-void Tasks::leave(Run& run, const Task& task) {
-  const Course& course = task.course;
+void TaskLifecycle::leave(Run& run, const Task& task) {
+  const TaskStatus& course = task.course;
   RunRecord& record = *run.record;
   if (!course.changed.none()) {
     (course.state == TaskState::kEnded ? run.ended : run.changed).erase(course.changed);
@@ -117,9 +117,9 @@ void Tasks::leave(Run& run, const Task& task) {
     return;
   }
   record.expected_left = record.expected_left - counted(task.spec.expected);
-  Shape& shape = run.pool->shape_of(task.spec);
+  RequirementClass& shape = run.pool->shape_of(task.spec);
   if (course.until != Stamp()) {
-    due_.remove(course.until, task_key(run.number, task.number, Part::kCourse));
+    due_.remove(course.until, task_key(run.number, task.number, TaskRecordKind::kCourse));
   }
   if (course.state == TaskState::kRunning) {
     --record.counts.running;
@@ -138,7 +138,7 @@ void Tasks::leave(Run& run, const Task& task) {
 
 // Queues the task for a worker, or blocks it until its dependencies have ended. The dependencies of
 // a task that has been leased before are not checked again.
-void Tasks::wait_or_block(Run& run, const Task& task, Shape& shape) {
+void TaskLifecycle::wait_or_block(Run& run, const Task& task, RequirementClass& shape) {
   std::map<TaskNumber, bool> others;  // the dependencies; true if the dependency must succeed
   if (task.course.changed.none() && !MUTANT(task_forgets_the_order)) {
     for (const TaskNumber other : task.spec.after) {
@@ -150,7 +150,7 @@ void Tasks::wait_or_block(Run& run, const Task& task, Shape& shape) {
   }
   bool is_doomed = false;
   std::erase_if(others, [&](const auto& other) {
-    const Course course = book_.course_of(run.number, other.first);
+    const TaskStatus course = book_.course_of(run.number, other.first);
     const bool has_ended = course.state == TaskState::kEnded;
     is_doomed = is_doomed || (has_ended && !is_success(course.last.verdict) && other.second);
     return has_ended;
@@ -176,12 +176,12 @@ void Tasks::wait_or_block(Run& run, const Task& task, Shape& shape) {
 
 // Updates the dependents of the task `ended`. A dependent is queued once all its dependencies have
 // ended. If `ended` did not succeed, dependents that required its success will never run.
-void Tasks::release_followers(Run& run, TaskNumber ended, bool is_success) {
+void TaskLifecycle::release_followers(Run& run, TaskNumber ended, bool is_success) {
   const auto found = run.followers.find(ended);
   if (found == run.followers.end()) {
     return;
   }
-  const std::vector<Follower> followers = std::move(found->second);
+  const std::vector<Dependent> followers = std::move(found->second);
   run.followers.erase(found);
   for (const auto& [number, needs_success] : followers) {
     book_.yields().add(2);
@@ -202,18 +202,18 @@ void Tasks::release_followers(Run& run, TaskNumber ended, bool is_success) {
 }
 
 // Moves the task to the state `next`. Invalidates the views in `task` and `next`.
-void Tasks::change(Run& run, const Task& task, const Course& next) {
-  Shape& shape = run.pool->shape_of(task.spec);
+void TaskLifecycle::change(Run& run, const Task& task, const TaskStatus& next) {
+  RequirementClass& shape = run.pool->shape_of(task.spec);
   const size_t dependencies = task.spec.after.size() + task.spec.after_success.size();
   book_.yields().add(kChangeSteps + (shape.key.size() + dependencies) / 8);
   ++shape.tasks;  // keeps the shape alive between leave() and enter()
   leave(run, task);
   enter(run, {task.number, task.spec, next});
   run.pool->release(shape);
-  table_.put(task_key(run.number, task.number, Part::kCourse), encoded(next));
+  table_.put(task_key(run.number, task.number, TaskRecordKind::kCourse), encoded(next));
 }
 
-void Tasks::add(Run& run, TaskNumber number, const Submit::Task& given) {
+void TaskLifecycle::add(Run& run, TaskNumber number, const Submit::Task& given) {
   Task task = {.number = number, .spec = given};
   const std::string_view suite = run.record->settings.suite;
   if (given.expected == Duration() && !suite.empty()) {
@@ -223,12 +223,12 @@ void Tasks::add(Run& run, TaskNumber number, const Submit::Task& given) {
   }
   run.record->tasks = number.value();
   enter(run, task);
-  table_.put(task_key(run.number, number, Part::kSpec), encoded(task.spec));
+  table_.put(task_key(run.number, number, TaskRecordKind::kSpec), encoded(task.spec));
 }
 
-void Tasks::erase(Run& run, TaskNumber number) {
+void TaskLifecycle::erase(Run& run, TaskNumber number) {
   leave(run, book_.task_of(run, number));
-  std::string prefix = task_key(run.number, number, Part::kSpec);
+  std::string prefix = task_key(run.number, number, TaskRecordKind::kSpec);
   // Without its last byte, the key is the prefix of all records of the task.
   prefix.pop_back();
   erase_all(table_, prefix);
@@ -238,20 +238,20 @@ void Tasks::erase(Run& run, TaskNumber number) {
 
 // Copies the task's latest attempt to a separate record before a new attempt overwrites it, so that
 // a late result can still be matched to the old attempt.
-void Tasks::keep_last_try(const Run& run, TaskNumber number, const Course& course) {
+void TaskLifecycle::keep_last_try(const Run& run, TaskNumber number, const TaskStatus& course) {
   if (!course.last.token.none()) {
     table_.put(try_key({run.number, number, course.last.token}), encoded(course.last));
   }
 }
 
-void Tasks::lease(Run& run, TaskNumber number, const Worker& worker, Sequence token,
-                  const ApplyContext& context) {
+void TaskLifecycle::lease(Run& run, TaskNumber number, const Worker& worker, Sequence token,
+                          const ApplyContext& context) {
   keep_last_try(run, number, book_.course_of(run.number, number));
   const Task task = book_.task_of(run, number);
   run.charge(task.spec, time_of(task.spec), {});
   ++run.record->counts.attempts;
   ++book_.touch_totals().attempts;
-  Course next = task.course;
+  TaskStatus next = task.course;
   next.state = TaskState::kRunning;
   ++next.tries;
   // Clients page through task changes by sequence number, so each change needs a unique number. The
@@ -271,13 +271,13 @@ void Tasks::lease(Run& run, TaskNumber number, const Worker& worker, Sequence to
 }
 
 // Ends the newest attempt of a task. The task is then retried, or ends with this verdict.
-Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
-                          const ApplyContext& context, bool is_final) {
+Disposition TaskLifecycle::record_result(Run& run, const Task& task, const AttemptRecord& result,
+                                         const ApplyContext& context, bool is_final) {
   const Settings& settings = run.record->settings;
   const bool is_lost = result.verdict == Verdict::kLost;
   const bool has_failed = is_failure(result.verdict);
   run.charge(task.spec, result.duration, time_of(task.spec));
-  Course next = task.course;
+  TaskStatus next = task.course;
   next.last = result;
   next.changed = run.next_sequence(context);
   next.until = {};
@@ -314,7 +314,7 @@ Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
     if (next.last.stopping) {
       begin_stopping(run, number);
     }
-    return Fate::kRepeated;
+    return Disposition::kRepeated;
   }
   next.state = TaskState::kEnded;
   next.flaky = is_success(result.verdict) && next.failures > 0;
@@ -325,7 +325,7 @@ Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
   if (!settings.suite.empty() && has_run) {
     test = test_key(run.pool->name, settings.suite, task.spec.name);
   }
-  const Suites::Outcome outcome = {result.duration, has_failed, next.flaky};
+  const SuiteHistory::Outcome outcome = {result.duration, has_failed, next.flaky};
   const bool is_good = is_success(result.verdict);
   change(run, task, next);
   if (next.last.stopping) {
@@ -339,46 +339,46 @@ Fate Tasks::record_result(Run& run, const Task& task, const Try& result,
   if (settings.failures_max != 0 && failed >= settings.failures_max) {
     run.stop(RunOutcome::kFailed);
   }
-  return Fate::kCounted;
+  return Disposition::kCounted;
 }
 
-void Tasks::lose(Run& run, TaskNumber number, const ApplyContext& context) {
+void TaskLifecycle::lose(Run& run, TaskNumber number, const ApplyContext& context) {
   const Task task = book_.task_of(run, number);
-  Try result = task.course.last;
+  AttemptRecord result = task.course.last;
   result.verdict = Verdict::kLost;
   record_result(run, task, result, context);
 }
 
-void Tasks::run_due(Run& run, TaskNumber number, const ApplyContext& context) {
+void TaskLifecycle::run_due(Run& run, TaskNumber number, const ApplyContext& context) {
   const Task task = book_.task_of(run, number);
   if (task.course.state == TaskState::kDelayed) {
-    Course next = task.course;
+    TaskStatus next = task.course;
     next.state = TaskState::kWaiting;
     next.until = {};
     change(run, task, next);
   } else {
-    Try result = task.course.last;
+    AttemptRecord result = task.course.last;
     result.verdict = Verdict::kTimedOut;
     result.stopping = true;
     record_result(run, task, result, context);
   }
 }
 
-uint64_t Tasks::end_unrun(Run& run, TaskNumber number, Verdict verdict,
-                          const ApplyContext& context) {
-  const Course before = book_.course_of(run.number, number);
+uint64_t TaskLifecycle::end_unrun(Run& run, TaskNumber number, Verdict verdict,
+                                  const ApplyContext& context) {
+  const TaskStatus before = book_.course_of(run.number, number);
   const bool was_running = before.state == TaskState::kRunning;
   if (!was_running) {
     keep_last_try(run, number, before);
   }
   const Task task = book_.task_of(run, number);
   const size_t others = task.spec.after.size() + task.spec.after_success.size();
-  Course next = task.course;
+  TaskStatus next = task.course;
   next.state = TaskState::kEnded;
   next.changed = run.next_sequence(context);
   next.until = {};
   if (!was_running) {
-    next.last = Try();
+    next.last = AttemptRecord();
   }
   next.last.verdict = verdict;
   next.last.stopping = was_running && !MUTANT(task_frees_what_still_runs);
@@ -392,12 +392,12 @@ uint64_t Tasks::end_unrun(Run& run, TaskNumber number, Verdict verdict,
 
 // Undoes the lease of a task that the worker hands back without having started it. If the task had
 // an earlier attempt, that attempt becomes its newest one again.
-bool Tasks::give_back(const Attempt& attempt, const ApplyContext& context) {
+bool TaskLifecycle::give_back(const Attempt& attempt, const ApplyContext& context) {
   Run* const run = book_.find_run(attempt.run);
   if (run == nullptr || !run->running.contains(attempt.task)) {
     return false;
   }
-  Course next = book_.course_of(attempt.run, attempt.task);
+  TaskStatus next = book_.course_of(attempt.run, attempt.task);
   if (next.last.token != attempt.token) {
     return false;
   }
@@ -410,10 +410,11 @@ bool Tasks::give_back(const Attempt& attempt, const ApplyContext& context) {
   const Table::Cursor before = table_.before(key);
   std::string old_key;
   std::string old;
-  if (before.valid() && before.key().starts_with(task_key(attempt.run, attempt.task, Part::kTry))) {
+  if (before.valid() &&
+      before.key().starts_with(task_key(attempt.run, attempt.task, TaskRecordKind::kTry))) {
     old_key = before.key();
     old = before.record();
-    next.last = parsed<Try>(old);
+    next.last = parsed<AttemptRecord>(old);
   }
   const Task task = book_.task_of(*run, attempt.task);
   run->charge(task.spec, {}, time_of(task.spec));
@@ -424,19 +425,19 @@ bool Tasks::give_back(const Attempt& attempt, const ApplyContext& context) {
   return true;
 }
 
-bool Tasks::resume(Run& run, const Attempt& attempt, const Worker& worker,
-                   const ApplyContext& context) {
+bool TaskLifecycle::resume(Run& run, const Attempt& attempt, const Worker& worker,
+                           const ApplyContext& context) {
   if (!has_task(run, attempt.task)) {
     return false;
   }
   const Task task = book_.task_of(run, attempt.task);
-  const Course& course = task.course;
+  const TaskStatus& course = task.course;
   if (course.state == TaskState::kEnded || course.last.token != attempt.token ||
       course.last.verdict != Verdict::kLost || course.last.worker != worker.name ||
-      !fits_now(*run.pool, worker, parsed<Needs>(needs_key(task.spec)))) {
+      !fits_now(*run.pool, worker, parsed<Requirements>(needs_key(task.spec)))) {
     return false;
   }
-  Course next = course;
+  TaskStatus next = course;
   next.state = TaskState::kRunning;
   next.changed = run.next_sequence(context);
   next.until = result_deadline(task.spec, next.last.started_at);
@@ -452,26 +453,26 @@ bool Tasks::resume(Run& run, const Attempt& attempt, const Worker& worker,
 // Handles a result from a worker. If the worker had been declared lost, its result still counts,
 // provided that no new attempt of the task has begun. Any other late result is stored, but marked
 // as superseded.
-Fate Tasks::report(Run& run, const TaskResult& result, const ApplyContext& context) {
+Disposition TaskLifecycle::report(Run& run, const TaskResult& result, const ApplyContext& context) {
   const Attempt& attempt = result.attempt;
   const Task task = book_.task_of(run, attempt.task);
   const bool is_newest = task.course.last.token == attempt.token;
   const std::string key = try_key(attempt);
   const auto older = table_.find(key);
   if (!is_newest && !older.has_value()) {
-    return Fate::kUnknown;
+    return Disposition::kUnknown;
   }
-  Try now = older.has_value() ? parsed<Try>(*older) : task.course.last;
+  AttemptRecord now = older.has_value() ? parsed<AttemptRecord>(*older) : task.course.last;
   const bool is_open = now.verdict == Verdict::kNone || now.verdict == Verdict::kLost;
   const bool counts =
       is_newest && !older.has_value() && is_open && task.course.state != TaskState::kEnded;
   const bool is_loss = result.verdict == Verdict::kLost;
   if ((!is_open && now.verdict != Verdict::kCancelled) ||
       (is_loss && now.verdict == Verdict::kLost)) {
-    return Fate::kKnown;
+    return Disposition::kKnown;
   }
   if (is_loss && !counts) {
-    return Fate::kSuperseded;  // a late report of "lost" has nothing worth storing
+    return Disposition::kSuperseded;  // a late report of "lost" has nothing worth storing
   }
   now.verdict = result.verdict;
   now.duration = result.duration;
@@ -495,38 +496,38 @@ Fate Tasks::report(Run& run, const TaskResult& result, const ApplyContext& conte
   ++book_.touch_totals().superseded;
   book_.touch(run);
   table_.put(key, encoded(now));
-  return Fate::kSuperseded;
+  return Disposition::kSuperseded;
 }
 
 // Returns `text`, or "" if storing it would exceed the size limit of the state machine's table.
-std::string_view Tasks::fitting(std::string_view text) const {
+std::string_view TaskLifecycle::fitting(std::string_view text) const {
   return book_.has_room(text.size()) ? text : std::string_view();
 }
 
 // ---- stopping attempts -------------------------------------------------------------------------
 
-void Tasks::begin_stopping(Run& run, TaskNumber number) {
+void TaskLifecycle::begin_stopping(Run& run, TaskNumber number) {
   const Task task = book_.task_of(run, number);
   enter_stopping(run, task, task.course.last);
 }
 
 // An attempt that was cancelled or timed out is marked `stopping` while its process may still be
 // running. This function clears that flag. The newest attempt of a task is stored in the task's
-// state (Course), while an older attempt has a record of its own.
-bool Tasks::end_stopping(Run& run, const Attempt& attempt) {
+// state (TaskStatus), while an older attempt has a record of its own.
+bool TaskLifecycle::end_stopping(Run& run, const Attempt& attempt) {
   if (run.stopping.erase({attempt.task, attempt.token}) == 0) {
     return false;
   }
   Task task = book_.task_of(run, attempt.task);
-  std::string key = task_key(attempt.run, attempt.task, Part::kCourse);
+  std::string key = task_key(attempt.run, attempt.task, TaskRecordKind::kCourse);
   std::string record;
-  if (Try& last = task.course.last; last.token == attempt.token) {
+  if (AttemptRecord& last = task.course.last; last.token == attempt.token) {
     run.vacate(attempt.task, last);
     last.stopping = false;
     record = encoded(task.course);
   } else {
     key = try_key(attempt);
-    Try other = parsed<Try>(*table_.find(key));
+    AttemptRecord other = parsed<AttemptRecord>(*table_.find(key));
     run.vacate(attempt.task, other);
     other.stopping = false;
     record = encoded(other);
@@ -538,34 +539,34 @@ bool Tasks::end_stopping(Run& run, const Attempt& attempt) {
 
 // ---- restoring ---------------------------------------------------------------------------------
 
-// In a snapshot, a task's definition comes before its state (Course). So the task is first indexed
-// as new, and indexed again when its state record arrives.
-bool Tasks::restore(const KeyParts& parts, std::string_view record) {
+// In a snapshot, a task's definition comes before its state (TaskStatus). So the task is first
+// indexed as new, and indexed again when its state record arrives.
+bool TaskLifecycle::restore(const KeyParts& parts, std::string_view record) {
   Run* const run = book_.find_run(parts.run);
   if (run == nullptr || parts.task.value() > run->record->tasks) {
     return false;
   }
   Task task = {.number = parts.task};
-  if (parts.part == Part::kTry) {
-    Try other;
+  if (parts.part == TaskRecordKind::kTry) {
+    AttemptRecord other;
     if (!read_value(record, other)) {
       return false;
     }
     return !other.stopping || restore_stopping(*run, parts.task, other);
   }
-  if (parts.part == Part::kSpec) {
+  if (parts.part == TaskRecordKind::kSpec) {
     if (!read_value(record, task.spec)) {
       return false;
     }
     enter(*run, task);
     return true;
   }
-  const auto spec = table_.find(task_key(parts.run, parts.task, Part::kSpec));
+  const auto spec = table_.find(task_key(parts.run, parts.task, TaskRecordKind::kSpec));
   if (!spec.has_value() || !read_value(record, task.course)) {
     return false;
   }
   task.spec = parsed<Submit::Task>(*spec);
-  const Course& course = task.course;
+  const TaskStatus& course = task.course;
   if (course.until == Stamp::never() || course.state == TaskState::kBlocked ||
       (course.state == TaskState::kRunning &&
        book_.find_worker(run->pool->name, course.last.worker) == nullptr)) {
@@ -576,8 +577,8 @@ bool Tasks::restore(const KeyParts& parts, std::string_view record) {
   return !course.last.stopping || restore_stopping(*run, parts.task, course.last);
 }
 
-bool Tasks::restore_stopping(Run& run, TaskNumber number, const Try& attempt) {
-  const auto spec = table_.find(task_key(run.number, number, Part::kSpec));
+bool TaskLifecycle::restore_stopping(Run& run, TaskNumber number, const AttemptRecord& attempt) {
+  const auto spec = table_.find(task_key(run.number, number, TaskRecordKind::kSpec));
   if (!spec.has_value() || book_.find_worker(run.pool->name, attempt.worker) == nullptr) {
     return false;
   }

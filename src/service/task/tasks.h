@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// Tasks: the life cycle of a single task, from submission through its attempts to its verdict. Only
-// this class writes task records. It keeps the in-memory indexes (Book) and the timers consistent
-// with those records. After a change, the caller must call Runs::work(), or at least mark the run
-// as dirty with Book::touch(). Invariants:
+// TaskLifecycle: the life cycle of a single task, from submission through its attempts to its
+// verdict. Only this class writes task records. It keeps the in-memory indexes (SchedulerIndex) and
+// the timers consistent with those records. After a change, the caller must call
+// RunLifecycle::work(), or at least mark the run as dirty with SchedulerIndex::touch(). Invariants:
 //
 //   1. Only the result of a task's newest attempt counts, and only once. The attempts of a task
 //      have distinct tokens.
@@ -22,12 +22,13 @@
 
 namespace quorate::service::task {
 
-class Tasks {
+class TaskLifecycle {
  public:
-  // The cost of moving a small task to another state, besides its records (see Hosted::steps()).
+  // The cost of moving a small task to another state, besides its records (see
+  // AnyMachine::steps()).
   static constexpr uint64_t kChangeSteps = 24;
 
-  Tasks(Table& table, Due& due, Book& book, Suites& suites)
+  TaskLifecycle(Table& table, DeadlineQueue& due, SchedulerIndex& book, SuiteHistory& suites)
       : table_(table), due_(due), book_(book), suites_(suites) {}
 
   // REQUIRES: `number` is the next position in the run.
@@ -38,7 +39,7 @@ class Tasks {
   void lease(Run& run, TaskNumber number, const Worker& worker, Sequence token,
              const ApplyContext& context);
   // REQUIRES: the run has the task.
-  [[nodiscard]] Fate report(Run& run, const TaskResult& result, const ApplyContext& context);
+  [[nodiscard]] Disposition report(Run& run, const TaskResult& result, const ApplyContext& context);
   // Puts the task back as if it had not been leased. Returns false if the attempt is not running.
   [[nodiscard]] bool give_back(const Attempt& attempt, const ApplyContext& context);
   // Ends the attempt of a running task whose worker is lost.
@@ -49,7 +50,7 @@ class Tasks {
                             const ApplyContext& context);
   // Ends a task without a result, for example because it was cancelled. Returns the cost of doing
   // so, which grows with the number of dependencies. The caller must charge this cost to the
-  // current command's work limit (Runs::spend()).
+  // current command's work limit (RunLifecycle::spend()).
   [[nodiscard]] uint64_t end_unrun(Run& run, TaskNumber number, Verdict verdict,
                                    const ApplyContext& context);
   // A cancelled or timed-out attempt keeps its resources and locks until its process has exited.
@@ -66,24 +67,24 @@ class Tasks {
   // into the table stay valid.
   void enter(Run& run, const Task& task);
   void leave(Run& run, const Task& task);
-  void wait_or_block(Run& run, const Task& task, Shape& shape);
+  void wait_or_block(Run& run, const Task& task, RequirementClass& shape);
   void release_followers(Run& run, TaskNumber ended, bool is_success);
 
-  void change(Run& run, const Task& task, const Course& next);
+  void change(Run& run, const Task& task, const TaskStatus& next);
   // Marks the task's newest attempt as cancelled while its process may still be running. The
   // attempt keeps its resources and locks until end_stopping().
   void begin_stopping(Run& run, TaskNumber number);
   // If `is_final` is set, a failure is not retried.
-  Fate record_result(Run& run, const Task& task, const Try& result, const ApplyContext& context,
-                     bool is_final = false);
-  void keep_last_try(const Run& run, TaskNumber number, const Course& course);
+  Disposition record_result(Run& run, const Task& task, const AttemptRecord& result,
+                            const ApplyContext& context, bool is_final = false);
+  void keep_last_try(const Run& run, TaskNumber number, const TaskStatus& course);
   [[nodiscard]] std::string_view fitting(std::string_view text) const;
-  [[nodiscard]] bool restore_stopping(Run& run, TaskNumber number, const Try& attempt);
+  [[nodiscard]] bool restore_stopping(Run& run, TaskNumber number, const AttemptRecord& attempt);
 
   Table& table_;
-  Due& due_;
-  Book& book_;
-  Suites& suites_;
+  DeadlineQueue& due_;
+  SchedulerIndex& book_;
+  SuiteHistory& suites_;
 };
 
 }  // namespace quorate::service::task

@@ -14,9 +14,9 @@ TEST_F(TaskCourse, a_result_counts_once) {
   const Attempt attempt = lease(run, add(run), worker);
   EXPECT_EQ(worker.cpu_free(), 1u);
   EXPECT_EQ(report({run.number, attempt.task, attempt.token.next()}, Verdict::kPassed),
-            Fate::kUnknown);
-  EXPECT_EQ(report(attempt, Verdict::kPassed), Fate::kCounted);
-  EXPECT_EQ(report(attempt, Verdict::kFailed), Fate::kKnown);
+            Disposition::kUnknown);
+  EXPECT_EQ(report(attempt, Verdict::kPassed), Disposition::kCounted);
+  EXPECT_EQ(report(attempt, Verdict::kFailed), Disposition::kKnown);
   EXPECT_EQ(run.record->counts.passed, 1u);
   EXPECT_EQ(worker.cpu_free(), 2u);
   EXPECT_TRUE(run.pool->shapes.empty());
@@ -28,8 +28,8 @@ TEST_F(TaskCourse, a_late_result_counts_only_until_another_attempt_begins) {
   tasks.lose(run, early.task, next());
   tasks.lose(run, late.task, next());
   lease(run, late.task, make_worker("v", 1));
-  EXPECT_EQ(report(early, Verdict::kPassed), Fate::kCounted);
-  EXPECT_EQ(report(late, Verdict::kPassed), Fate::kSuperseded);
+  EXPECT_EQ(report(early, Verdict::kPassed), Disposition::kCounted);
+  EXPECT_EQ(report(late, Verdict::kPassed), Disposition::kSuperseded);
   EXPECT_EQ(state_of(late.task), TaskState::kRunning);
   EXPECT_FALSE(tasks.resume(run, late, worker, next()));
 }
@@ -38,12 +38,12 @@ TEST_F(TaskCourse, the_pause_before_a_retry_doubles) {
   run.record->settings.backoff = Duration::seconds(1);
   const TaskNumber task = add(run, {.retries = 3});
   for (const int64_t seconds : {1, 2, 4}) {
-    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Fate::kRepeated);
+    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Disposition::kRepeated);
     EXPECT_EQ(due.next(), context.at + Duration::seconds(seconds));
     tasks.run_due(run, task, next());
     EXPECT_EQ(state_of(task), TaskState::kWaiting);
   }
-  EXPECT_EQ(report(lease(run, task, worker), Verdict::kPassed), Fate::kCounted);
+  EXPECT_EQ(report(lease(run, task, worker), Verdict::kPassed), Disposition::kCounted);
   EXPECT_EQ(run.record->counts.flaky, 1u);
 }
 
@@ -51,7 +51,7 @@ TEST_F(TaskCourse, the_pause_before_a_retry_grows_to_an_hour_at_most) {
   run.record->settings.backoff = Duration::seconds(2'000);
   const TaskNumber task = add(run, {.retries = 3});
   for (const int64_t seconds : {2'000, 3'600, 3'600}) {
-    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Fate::kRepeated);
+    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Disposition::kRepeated);
     EXPECT_EQ(due.next(), context.at + Duration::seconds(seconds));
     tasks.run_due(run, task, next());
   }
@@ -59,7 +59,7 @@ TEST_F(TaskCourse, the_pause_before_a_retry_grows_to_an_hour_at_most) {
 
 TEST_F(TaskCourse, returning_a_task_restores_its_previous_attempt) {
   const TaskNumber task = add(run, {.retries = 1});
-  EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Fate::kRepeated);
+  EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Disposition::kRepeated);
   const size_t records = table.size();
   const Sequence token = book.course_of(run.number, task).last.token;
   const Attempt again = lease(run, task, worker);
@@ -75,7 +75,7 @@ TEST_F(TaskCourse, a_failure_skips_only_the_dependents_that_require_success) {
   add(run, {.after = {first}});
   const TaskNumber needy = add(run, {.after_success = {first}});
   EXPECT_EQ(run.record->counts.blocked, 2u);
-  EXPECT_EQ(report(lease(run, first, worker), Verdict::kFailed), Fate::kCounted);
+  EXPECT_EQ(report(lease(run, first, worker), Verdict::kFailed), Disposition::kCounted);
   EXPECT_EQ(run.waiting, 1u);
   EXPECT_EQ(run.next_to_end(), needy);
 }
@@ -95,12 +95,12 @@ TEST_F(TaskCourse, an_attempt_that_timed_out_keeps_its_lock_until_its_process_is
 
 TEST_F(TaskCourse, an_attempt_of_an_unknown_worker_is_not_restored) {
   const KeyParts parts = {
-      .kind = Kind::kTask, .run = run.number, .task = add(run), .part = Part::kCourse};
-  EXPECT_FALSE(
-      tasks.restore(parts, encoded(Course{.state = TaskState::kRunning, .last = {.worker = "v"}})));
-  EXPECT_FALSE(tasks.restore(parts, encoded(Course{.state = TaskState::kBlocked})));
-  EXPECT_TRUE(
-      tasks.restore(parts, encoded(Course{.state = TaskState::kRunning, .last = {.worker = "w"}})));
+      .kind = Kind::kTask, .run = run.number, .task = add(run), .part = TaskRecordKind::kCourse};
+  EXPECT_FALSE(tasks.restore(
+      parts, encoded(TaskStatus{.state = TaskState::kRunning, .last = {.worker = "v"}})));
+  EXPECT_FALSE(tasks.restore(parts, encoded(TaskStatus{.state = TaskState::kBlocked})));
+  EXPECT_TRUE(tasks.restore(
+      parts, encoded(TaskStatus{.state = TaskState::kRunning, .last = {.worker = "w"}})));
   EXPECT_EQ(worker.running(), 1u);
 }
 

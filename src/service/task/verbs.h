@@ -22,10 +22,10 @@
 namespace quorate::service::task {
 
 // The encoding of a verb contains its index in this variant, so new alternatives must be appended.
-using Command = std::variant<Submit, Configure, Cancel, Drop, Register, Take, Return, Report, Drain,
-                             Leave, RunDue, Rerun>;
+using Command = std::variant<Submit, Configure, Cancel, Drop, Register, LeaseTasks, ReturnTasks,
+                             Report, Drain, Leave, RunDue, Rerun>;
 
-using Query =
-    std::variant<Info, Wait, List, Results, Events, Workers, Audit, History, Beat, Stats, Next>;
+using Query = std::variant<Info, Wait, List, ListResults, ListEvents, ListWorkers, Audit, History,
+                           Heartbeat, Stats, FetchLeases>;
 
 }  // namespace quorate::service::task

@@ -43,7 +43,7 @@ Submit::Task full_task() {
 
 TaskResult result() { return {kLeased, Verdict::kFailed, kSecond, 1, "m", "o", 5, "v", true}; }
 
-std::vector<Golden<Command>> commands() {
+std::vector<GoldenEncoding<Command>> commands() {
   return {
       {Submit{"r", "p", 4, {full_task()}, true, {.priority = 7}},
        "0001720170040101740178016602030101670101016c0101620101010102c0843dc0843d0104"
@@ -53,10 +53,10 @@ std::vector<Golden<Command>> commands() {
       {Drop{"r", "p"}, "0301720170"},
       {Register{"w", "p", 2, 3, {{"g", 1}}, {"b"}, kSecond, "a:1"},
        "0401770170020301016701010162c0843d03613a31"},
-      {Take{"w", "p", Sequence(7), 8, 9, {kLeased}, true},
+      {LeaseTasks{"w", "p", Sequence(7), 8, 9, {kLeased}, true},
        "05017701700708090103"
        "11ac0201"},
-      {Return{"p", {kLeased}, true, "y"}, "060170010311ac02010179"},
+      {ReturnTasks{"p", {kLeased}, true, "y"}, "060170010311ac02010179"},
       {Report{"p", {result()}}, "070170010311ac0205c0843d01016d016f05017601"},
       {Drain{"w", "p", true}, "080177017001"},
       {Leave{"w", "p"}, "0901770170"},
@@ -65,20 +65,21 @@ std::vector<Golden<Command>> commands() {
   };
 }
 
-std::vector<Golden<Query>> queries() {
+std::vector<GoldenEncoding<Query>> queries() {
   return {{Info{"r", "p"}, "0001720170"},
           {Wait{"r", "p"}, "0101720170"},
-          {List{"r", "p", 3, 4, List::Which::kFailed}, "0201720170030402"},
-          {Results{"r", "p", Results::Which::kFlaky, true, 3, 4, true}, "03017201700201030401"},
-          {Events{"r", "p", Sequence(3), true, 4, true}, "040172017003010401"},
-          {Workers{"p", "w", 4}, "050170017704"},
+          {List{"r", "p", 3, 4, List::StateFilter::kFailed}, "0201720170030402"},
+          {ListResults{"r", "p", ListResults::StateFilter::kFlaky, true, 3, 4, true},
+           "03017201700201030401"},
+          {ListEvents{"r", "p", Sequence(3), true, 4, true}, "040172017003010401"},
+          {ListWorkers{"p", "w", 4}, "050170017704"},
           {Audit{"r", "p", 3, 4}, "06017201700304"},
           {History{"s", "p", true, "t", 4},
            "0701730170010174"
            "04"},
-          {Beat{"w", "p", Sequence(7), {kLeased}}, "080177017007010311ac02"},
+          {Heartbeat{"w", "p", Sequence(7), {kLeased}}, "080177017007010311ac02"},
           {Stats{}, "09"},
-          {Next{"w", "p", Sequence(7), Sequence(8)}, "0a017701700708"}};
+          {FetchLeases{"w", "p", Sequence(7), Sequence(8)}, "0a017701700708"}};
 }
 
 std::vector<Answer> answers() {
@@ -103,33 +104,33 @@ std::vector<Answer> answers() {
                       kAt};
   return {
       Status(Code::kLeaseLost, "it has ended"),
-      Submitted{1, 2, 3},
-      Configured{true},
-      Cancelled{2},
-      Dropped{},
-      Registered{Sequence(7)},
-      Taken{{{kLeased, "t", "x", 1, kSecond}}, {{RunNumber(3), "r", "s"}}, Sequence(4)},
-      Returned{1},
-      Reported{{Fate::kCounted, Fate::kSuperseded}},
-      Drained{1},
-      Left{1},
-      Ran{2},
-      Beaten{{kLeased}, true},
+      SubmitResult{1, 2, 3},
+      ConfigureResult{true},
+      CancelResult{2},
+      DropResult{},
+      RegisterResult{Sequence(7)},
+      LeaseResult{{{kLeased, "t", "x", 1, kSecond}}, {{RunNumber(3), "r", "s"}}, Sequence(4)},
+      ReturnResult{1},
+      ReportResult{{Disposition::kCounted, Disposition::kSuperseded}},
+      DrainResult{1},
+      LeaveResult{1},
+      RunDueResult{2},
+      HeartbeatResult{{kLeased}, true},
       run,
-      Ended{true, RunOutcome::kPassed, counts},
+      WaitResult{true, RunOutcome::kPassed, counts},
       RunPage{{run}, true},
       TaskPage{{view}, true, 7},
       EventPage{{view}, true},
       WorkerPage{{{"w", "p", Sequence(7), 1, 2, 3, 4, {{"g", 1}}, {"b"}, "a", true, 5, 6, 7, kAt}},
                  true},
-      ProofPage{RunState::kEnded,
+      AuditPage{RunState::kEnded,
                 1,
                 1,
                 {{TaskNumber(1), Verdict::kPassed, Sequence(3), Sequence(4), 1, 2}},
                 true},
       HistoryPage{{{"t", kSecond, 1, 2, 3, "pFf"}}, true, "t"},
       Usage{1, 2, 3, counts},
-      Retried{"r"}};
+      RerunResult{"r"}};
 }
 
 TEST(task_verbs, the_encoding_of_commands_is_stable) { expect_golden(commands()); }
@@ -144,9 +145,9 @@ TEST(task_verbs, records_of_all_releases_are_read) {
        "000000000022000000000000002300000000000000"});
   expect_record<UnfitRecord>({"010163"});
   expect_record<Submit::Task>({"01620163016404050101680801016b01016d01010f0111121301150177"});
-  expect_record<Course>(
+  expect_record<TaskStatus>(
       {"040103040506070000000000000008016a0a010c000000000000000a010f1001720173130175"});
-  expect_record<Try>({"010163030105000000000000000a010809016b016c0c016e"});
+  expect_record<AttemptRecord>({"010163030105000000000000000a010809016b016c0c016e"});
   expect_record<TestRecord>({"0102030401660600000000000000"});
 }
 
@@ -180,7 +181,7 @@ TEST(task_verbs, arbitrary_bytes_are_handled_safely) {
   Prng prng(testing::seed(1));
   State state;
   uint64_t applied = 0;
-  const std::vector<Golden<Command>> all = commands();
+  const std::vector<GoldenEncoding<Command>> all = commands();
   for (int round = 0; round < 30'000; ++round) {
     std::string bytes = noise(prng);
     if (prng.bernoulli(1, 2)) {
@@ -217,7 +218,7 @@ TEST(task_verbs, each_command_needs_its_rights) {
       {Rerun{.run = "a/r", .pool = "a/p"}, rights::kWrite},
       {Drop{.run = "a/r", .pool = "a/p"}, rights::kAdmin | rights::kWrite},
       {Register{.worker = "w", .pool = "a/p"}, kToWork},
-      {Take{.worker = "w", .pool = "a/p"}, kToWork},
+      {LeaseTasks{.worker = "w", .pool = "a/p"}, kToWork},
       {Report{.pool = "a/p"}, kToWork},
       {Leave{.worker = "w", .pool = "a/p"}, kToWork},
   };
@@ -296,7 +297,7 @@ TEST(task_verbs, the_longest_texts_and_lists_fit_their_records) {
                          .labels = names,
                          .address = std::string_view(name).substr(0, limits::kAddressBytesMax)}),
             Code::kOk);
-  EXPECT_EQ(run(Take{.worker = name, .pool = name}), Code::kOk);
+  EXPECT_EQ(run(LeaseTasks{.worker = name, .pool = name}), Code::kOk);
   const Attempt attempt{RunNumber(1), TaskNumber(1), Sequence(index)};
   EXPECT_EQ(run(Report{.pool = name,
                        .results = {{.attempt = attempt,
@@ -305,16 +306,16 @@ TEST(task_verbs, the_longest_texts_and_lists_fit_their_records) {
                                     .output = output,
                                     .value = payload}}}),
             Code::kOk);
-  EXPECT_EQ(run(Take{.worker = name, .pool = name}), Code::kOk);
+  EXPECT_EQ(run(LeaseTasks{.worker = name, .pool = name}), Code::kOk);
   const Attempt second{RunNumber(1), TaskNumber(1), Sequence(index)};
-  EXPECT_EQ(run(Return{.pool = name, .attempts = {second}, .unfit = true, .reason = name}),
+  EXPECT_EQ(run(ReturnTasks{.pool = name, .attempts = {second}, .unfit = true, .reason = name}),
             Code::kOk);
   EXPECT_EQ(run(Cancel{.run = name, .pool = name, .reason = name}), Code::kOk);
   state.check_invariants();
 }
 
 TEST(task_verbs, a_page_does_not_end_between_workers_of_the_same_name) {
-  const WorkerPage page = Workers{.limit = 1}.merge(
+  const WorkerPage page = ListWorkers{.limit = 1}.merge(
       {{.workers = {{.name = "a", .pool = "p"}}},
        {.workers = {{.name = "a", .pool = "q"}, {.name = "b", .pool = "q"}}}});
   EXPECT_EQ(page.workers.size(), 2u);

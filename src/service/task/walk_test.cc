@@ -96,7 +96,7 @@ class Fleet {
   }
 
   void lease_tasks(const std::string& worker) {
-    Take command{.worker = worker, .number = ++takes_, .limit = prng_.below(3)};
+    LeaseTasks command{.worker = worker, .number = ++takes_, .limit = prng_.below(3)};
     command.push = prng_.bernoulli(2, 3);
     for (const auto& [attempt, process] : processes_[worker]) {
       command.held.push_back(attempt);
@@ -105,15 +105,15 @@ class Fleet {
   }
   void next(const std::string& worker) {
     if (last_[worker].none()) {
-      return;  // its last Take did not enable push
+      return;  // its last LeaseTasks did not enable push
     }
-    const Answer answer = state_.query(Next{.worker = worker, .after = last_[worker]}, now_);
-    const Taken* const taken = std::get_if<Taken>(&answer);
+    const Answer answer = state_.query(FetchLeases{.worker = worker, .after = last_[worker]}, now_);
+    const LeaseResult* const taken = std::get_if<LeaseResult>(&answer);
     pushed_ += taken == nullptr ? 0 : taken->tasks.size();
     begin(worker, answer);
   }
   void begin(const std::string& worker, const Answer& answer) {
-    const Taken* const taken = std::get_if<Taken>(&answer);
+    const LeaseResult* const taken = std::get_if<LeaseResult>(&answer);
     if (taken == nullptr) {
       return;
     }
@@ -135,12 +135,12 @@ class Fleet {
   }
   // Sends a heartbeat and stops the attempts that the answer names, even those not yet received.
   void stop(const std::string& worker) {
-    Beat beat{.worker = worker};
+    Heartbeat beat{.worker = worker};
     for (const auto& [attempt, process] : processes_[worker]) {
       beat.held.push_back(attempt);
     }
     const Answer answer = state_.query(beat, now_);
-    if (const Beaten* const beaten = std::get_if<Beaten>(&answer)) {
+    if (const HeartbeatResult* const beaten = std::get_if<HeartbeatResult>(&answer)) {
       for (const Attempt& attempt : std::vector<Attempt>(beaten->stop)) {
         ++stopped_;
         processes_[worker].erase(attempt);

@@ -50,10 +50,10 @@ inline constexpr Rule kHeld = {
     .each = &kAttempt};
 
 // Registers a process under a worker name, and fences off any earlier process with that name. When
-// the new process first asks for tasks (Take), the tasks leased to the old process are requeued,
-// except those that it lists in Take::held.
+// the new process first asks for tasks (LeaseTasks), the tasks leased to the old process are
+// requeued, except those that it lists in LeaseTasks::held.
 struct Register {
-  using Answer = Registered;
+  using Answer = RegisterResult;
   static constexpr Verb kVerb = {.name = "register",
                                  .text = "Register a worker with its resources and labels.",
                                  .rights = kToWork,
@@ -103,7 +103,7 @@ struct Register {
   bool operator==(const Register&) const = default;
 };
 
-struct Return;
+struct ReturnTasks;
 
 // Leases at most `limit` tasks that fit the worker's free resources. If no task fits, the Api
 // blocks the call and tries again later.
@@ -111,10 +111,10 @@ struct Return;
 // An attempt is one execution of a leased task. The worker lists all its attempts in `held`. If a
 // leased attempt is missing there, the cluster assumes that the worker never received it, and
 // requeues the task as if it had never been leased. So a worker must list each attempt until its
-// result is acknowledged. The worker must also send only one Take at a time, each with a higher
-// `number`.
-struct Take {
-  using Answer = Taken;
+// result is acknowledged. The worker must also send only one LeaseTasks at a time, each with a
+// higher `number`.
+struct LeaseTasks {
+  using Answer = LeaseResult;
   static constexpr Verb kVerb = {
       .name = "take",
       .text = "Get tasks to run. If none fits the free resources of the worker, wait for one.",
@@ -153,21 +153,21 @@ struct Take {
     io("held", self.held, kHeld);
     io("push", self.push, kPush);
   }
-  // Blocked Take calls are woken per worker, not per pool, because a task that fits one worker may
-  // not fit another.
+  // Blocked LeaseTasks calls are woken per worker, not per pool, because a task that fits one
+  // worker may not fit another.
   [[nodiscard]] std::string subject() const { return subject_of(kTakes, pool, worker); }
   [[nodiscard]] uint64_t demand() const { return limit; }
-  [[nodiscard]] static bool is_empty(const Taken& answer) {
+  [[nodiscard]] static bool is_empty(const LeaseResult& answer) {
     return answer.tasks.empty() && answer.last.none();
   }
-  [[nodiscard]] inline Return undo(const Taken& answer) const;
-  bool operator==(const Take&) const = default;
+  [[nodiscard]] inline ReturnTasks undo(const LeaseResult& answer) const;
+  bool operator==(const LeaseTasks&) const = default;
 };
 
 // Hands back leased tasks (attempts) that the worker has not started, for example because it is
 // full or shutting down.
-struct Return {
-  using Answer = Returned;
+struct ReturnTasks {
+  using Answer = ReturnResult;
   static constexpr Verb kVerb = {
       .name = "return",
       .text =
@@ -202,11 +202,11 @@ struct Return {
     io("unfit", self.unfit, kUnfit);
     io("reason", self.reason, kWhy);
   }
-  bool operator==(const Return&) const = default;
+  bool operator==(const ReturnTasks&) const = default;
 };
 
-inline Return Take::undo(const Taken& answer) const {
-  Return back{.pool = pool};
+inline ReturnTasks LeaseTasks::undo(const LeaseResult& answer) const {
+  ReturnTasks back{.pool = pool};
   for (const Lease& lease : answer.tasks) {
     back.attempts.push_back(lease.attempt);
   }
@@ -215,7 +215,7 @@ inline Return Take::undo(const Taken& answer) const {
 
 // Idempotent: a result that was already reported is acknowledged again, but counts only once.
 struct Report {
-  using Answer = Reported;
+  using Answer = ReportResult;
   static constexpr Verb kVerb = {
       .name = "report",
       .text =
@@ -249,7 +249,7 @@ struct Report {
 };
 
 struct Drain {
-  using Answer = Drained;
+  using Answer = DrainResult;
   static constexpr Verb kVerb = {
       .name = "drain",
       .text = "Give a worker no new tasks, and let it finish its current ones.",
@@ -273,7 +273,7 @@ struct Drain {
 
 // Unregisters a worker. Its tasks are requeued at once.
 struct Leave {
-  using Answer = Left;
+  using Answer = LeaveResult;
   static constexpr Verb kVerb = {.name = "leave",
                                  .text = "Remove a worker. Its unfinished tasks run elsewhere.",
                                  .rights = kToWork,
@@ -293,10 +293,10 @@ struct Leave {
 // Processes at most `limit` timers (worker leases, backoffs, time limits) that are due at or before
 // `through`. The leader proposes this command.
 struct RunDue {
-  using Answer = Ran;
+  using Answer = RunDueResult;
   Stamp through = {};
   uint64_t limit = 0;
-  std::vector<HeardWorker> heard = {};
+  std::vector<LiveWorker> heard = {};
   static void fields(auto& self, auto& io) {
     io("through", self.through);
     io("limit", self.limit);
@@ -308,8 +308,8 @@ struct RunDue {
 // ---- queries of workers
 
 // A heartbeat. It is not logged; the leader records in memory that the worker is alive.
-struct Beat {
-  using Answer = Beaten;
+struct Heartbeat {
+  using Answer = HeartbeatResult;
   static constexpr bool kIsHeartbeat = true;
   static constexpr Verb kVerb = {
       .name = "beat",
@@ -330,13 +330,13 @@ struct Beat {
     io("instance", self.instance, kInstance);
     io("held", self.held, kHeld);
   }
-  bool operator==(const Beat&) const = default;
+  bool operator==(const Heartbeat&) const = default;
 };
 
-// Fetches the tasks that were leased to a worker in push mode (see Take). The leases have sequence
-// numbers, so the worker can safely repeat the query if a response is lost.
-struct Next {
-  using Answer = Taken;
+// Fetches the tasks that were leased to a worker in push mode (see LeaseTasks). The leases have
+// sequence numbers, so the worker can safely repeat the query if a response is lost.
+struct FetchLeases {
+  using Answer = LeaseResult;
   static constexpr Verb kVerb = {
       .name = "next",
       .text =
@@ -360,8 +360,8 @@ struct Next {
     io("after", self.after, kAfter);
   }
   [[nodiscard]] std::string subject() const { return subject_of(kLeases, pool, worker, after); }
-  [[nodiscard]] static bool is_empty(const Taken& answer) { return answer.tasks.empty(); }
-  bool operator==(const Next&) const = default;
+  [[nodiscard]] static bool is_empty(const LeaseResult& answer) { return answer.tasks.empty(); }
+  bool operator==(const FetchLeases&) const = default;
 };
 
 }  // namespace quorate::service::task

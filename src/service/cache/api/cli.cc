@@ -27,13 +27,13 @@ std::string printed(Session& session, std::string_view value) {
   return std::string(value) + (session.io().out_is_terminal ? "\n" : "");
 }
 
-Exit get(Session& session) {
+ExitCode get(Session& session) {
   const std::vector<std::string>& words = session.arguments().words;
   return show(session, client::ask(session, cache::Get{words[0], words[1]}),
               [&session](const cache::Entry& entry) { return printed(session, entry.value); });
 }
 
-Exit get_many(Session& session) {
+ExitCode get_many(Session& session) {
   const std::vector<std::string>& words = session.arguments().words;
   const cache::GetMany verb{words[0], {words.begin() + 1, words.end()}};
   const auto safe = [&session](std::string_view bytes) {
@@ -48,7 +48,7 @@ Exit get_many(Session& session) {
   });
 }
 
-Exit load(Session& session) {
+ExitCode load(Session& session) {
   const std::vector<std::string>& words = session.arguments().words;
   // The timeout of one request, after which the loop below retries. A request can take this long
   // because it blocks while another client is loading the same value.
@@ -59,12 +59,12 @@ Exit load(Session& session) {
         client::ask(http, cache::Load{words[0], words[1]}, {.idempotent = true, .waits = true},
                     passed(session, {"--lease"}, client::waiting_for(kLoadTimeout)));
     if (!answer.ok() || !cache::Load::is_empty(*answer)) {
-      const Exit exit = show(session, answer, [&session](const cache::Loaded& loaded) {
+      const ExitCode exit = show(session, answer, [&session](const cache::LoadResult& loaded) {
         return loaded.load.none() ? printed(session, loaded.value)
                                   : std::to_string(loaded.load.value()) + "\n";
       });
       if (answer.ok() && !answer->load.none()) {
-        return Exit::kRefused;
+        return ExitCode::kRefused;
       }
       return exit;
     }
@@ -73,7 +73,7 @@ Exit load(Session& session) {
 
 // Fills in the request from the arguments REGION KEY [VALUE|-], and sends it.
 template <class V>
-Exit write_value(Session& session, V verb) {
+ExitCode write_value(Session& session, V verb) {
   const Result<std::string> value = read_value(session, 2);
   if (!value.ok()) {
     return session.fail_input(value.status());
@@ -82,11 +82,11 @@ Exit write_value(Session& session, V verb) {
   verb.key = session.arguments().words[1];
   verb.value = *value;
   const auto answer = ask(session, verb, {"--ttl"});
-  const Exit exit = show(session, answer, [](const auto& written) {
+  const ExitCode exit = show(session, answer, [](const auto& written) {
     return written.version == 0 ? "not stored: the key has another version\n" : "stored\n";
   });
   if (answer.ok() && answer->version == 0) {
-    return Exit::kRefused;
+    return ExitCode::kRefused;
   }
   return exit;
 }
@@ -95,9 +95,9 @@ Result<uint64_t> number_in(const Session& session, std::string_view flag) {
   return parse_whole(session.arguments().value(flag).value_or("0"), flag);
 }
 
-Exit put(Session& session) { return write_value(session, cache::Put()); }
+ExitCode put(Session& session) { return write_value(session, cache::Put()); }
 
-Exit cas(Session& session) {
+ExitCode cas(Session& session) {
   const Result<uint64_t> version = number_in(session, "--version");
   if (!version.ok()) {
     return session.fail_input(version.status());
@@ -105,15 +105,15 @@ Exit cas(Session& session) {
   return write_value(session, cache::Cas{.version = *version});
 }
 
-Exit store(Session& session) {
+ExitCode store(Session& session) {
   const Result<uint64_t> number = number_in(session, "--load");
   if (!number.ok()) {
     return session.fail_input(number.status());
   }
-  return write_value(session, cache::Store{.load = cache::LoadNumber(*number)});
+  return write_value(session, cache::CompleteLoad{.load = cache::LoadNumber(*number)});
 }
 
-Exit put_many(Session& session) {
+ExitCode put_many(Session& session) {
   const std::vector<std::string>& words = session.arguments().words;
   if (words.size() % 2 == 0) {
     return session.usage_error("each key needs a value");
@@ -122,7 +122,7 @@ Exit put_many(Session& session) {
   for (size_t at = 1; at < words.size(); at += 2) {
     verb.items.push_back({words[at], words[at + 1]});
   }
-  return show(session, ask(session, verb), [](const cache::Counted& stored) {
+  return show(session, ask(session, verb), [](const cache::CountResult& stored) {
     return "stored " + std::to_string(stored.count) + "\n";
   });
 }
@@ -179,7 +179,7 @@ std::string describe(const cache::RegionInfo& region) {
   return text + table(rows, 1);
 }
 
-Exit info(Session& session) {
+ExitCode info(Session& session) {
   return show(session, ask(session, cache::Info{session.arguments().words[0]}), describe);
 }
 
@@ -201,7 +201,7 @@ std::vector<std::string> summary_of(const std::string& name, const cache::Region
 
 // Lists the cache regions. Every keyspace can be used as a region, so this lists all keyspaces
 // except the Redis databases.
-Exit list(Session& session) {
+ExitCode list(Session& session) {
   std::vector<std::string> names;
   const Status status = each_keyspace(session, [&names](const json::object& keyspace) {
     if (!keyspace.contains("database")) {
@@ -228,7 +228,7 @@ Exit list(Session& session) {
     }
   }
   session.print(session.json() ? "" : table(rows, 3));
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 constexpr Flag kTtlFlag = {"--ttl", "DURATION",
@@ -315,7 +315,7 @@ std::span<const Command> cache_commands() {
   return kAll;
 }
 
-Exit cache_main(const std::vector<std::string>& words, Io& io) {
+ExitCode cache_main(const std::vector<std::string>& words, Io& io) {
   return run_command("cache", kIntro, cache_commands(), words, io);
 }
 

@@ -10,7 +10,7 @@
 
 namespace quorate::cli {
 
-[[nodiscard]] Exit cache_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode cache_main(const std::vector<std::string>& words, Io& io);
 [[nodiscard]] std::span<const Command> cache_commands();
 
 }  // namespace quorate::cli

@@ -15,7 +15,7 @@ namespace quorate::http {
 namespace {
 
 namespace cache = service::cache;
-using state::Origin;
+using state::AnswerOrigin;
 
 constexpr std::string_view kDefaultRegion = Caller::kDefaultScopeName;
 
@@ -38,7 +38,7 @@ Status get(RouteContext& context, const Request& request, const Responder& respo
   RETURN_IF_ERROR(call);
   const cache::Get verb{region_of(request), request.parameter("key")};
   context.caches.call(verb, {.timeout = call->timeout, .caller = call->caller},
-                      [responder](const Result<cache::Entry>& entry, const Origin& origin) {
+                      [responder](const Result<cache::Entry>& entry, const AnswerOrigin& origin) {
                         if (!entry.ok()) {
                           fail_from(responder, entry.status(), origin);
                           return;
@@ -62,7 +62,7 @@ Status put(RouteContext& context, const Request& request, const Responder& respo
   RETURN_IF_ERROR(ttl);
   context.caches.call(cache::Put{region_of(request), request.parameter("key"), request.body, *ttl},
                       {.timeout = call->timeout, .caller = call->caller, .key = call->key},
-                      sender_of<cache::Written>(responder, context.clock));
+                      sender_of<cache::PutResult>(responder, context.clock));
   return Status::success();
 }
 
@@ -71,7 +71,7 @@ Status remove(RouteContext& context, const Request& request, const Responder& re
   RETURN_IF_ERROR(call);
   context.caches.call(cache::Delete{region_of(request), {request.parameter("key")}},
                       {.timeout = call->timeout, .caller = call->caller, .key = call->key},
-                      sender_of<cache::Counted>(responder, context.clock));
+                      sender_of<cache::CountResult>(responder, context.clock));
   return Status::success();
 }
 
@@ -130,21 +130,21 @@ Status put_old(RouteContext& context, const Request& request, const Responder& r
   RETURN_IF_ERROR(body);
   Request converted = request;
   converted.body = *body;
-  JsonSource source(converted, JsonSource::In::kBody);
+  JsonSource source(converted, JsonSource::FieldLocation::kBody);
   verb::FieldInput input(source);
   cache::PutMany::Item item;
   cache::PutMany::Item::fields(item, input);
   RETURN_IF_ERROR(source.finish());
   context.caches.call(cache::Put{kDefaultRegion, item.key, item.value, item.ttl},
                       {.timeout = call->timeout, .caller = call->caller, .key = call->key},
-                      sender_of<cache::Written>(responder, context.clock));
+                      sender_of<cache::PutResult>(responder, context.clock));
   return Status::success();
 }
 
-constexpr Parameter kRegionName = {"region", In::kPath, "string", cache::kRegion.text};
-constexpr Parameter kKeyName = {"key", In::kPath, "string",
+constexpr Parameter kRegionName = {"region", ParameterIn::kPath, "string", cache::kRegion.text};
+constexpr Parameter kKeyName = {"key", ParameterIn::kPath, "string",
                                 "Any bytes, percent-encoded; slashes need no encoding."};
-constexpr Parameter kTtlText = {"ttl", In::kQuery, "string", cache::kTtl.text};
+constexpr Parameter kTtlText = {"ttl", ParameterIn::kQuery, "string", cache::kTtl.text};
 
 constexpr Parameter kGet[] = {kRegionName, kKeyName, kTimeoutParameter};
 constexpr Parameter kPut[] = {kRegionName, kKeyName, kTtlText, kKeyParameter, kTimeoutParameter};
@@ -155,32 +155,32 @@ constexpr Parameter kOldPut[] = {kKeyParameter, kTimeoutParameter};
 constexpr std::string_view kGroup = "Caches";
 constexpr std::string_view kStored = R"({"version":1})";
 
-constexpr RouteRow<RouteContext> kRows[] = {
+constexpr RouteDefinition<RouteContext> kRows[] = {
     {{Method::kGet, "/v1/caches/{region}/{key...}", kGroup,
       "Return the current raw value, from the node's memory if it is cached there.", kGet,
-      Body::kNone, "", "ada", Access::kKnown, "", true},
+      BodyKind::kNone, "", "ada", RouteAccess::kKnown, "", true},
      get},
     {{Method::kPut, "/v1/caches/{region}/{key...}", kGroup,
       "Store the body. Once the request has succeeded, no node serves the old value.", kPut,
-      Body::kRaw, "ada", kStored},
+      BodyKind::kRaw, "ada", kStored},
      put},
     {{Method::kDelete, "/v1/caches/{region}/{key...}", kGroup,
-      "Delete a value. A missing value is not an error.", kDelete, Body::kNone, "",
+      "Delete a value. A missing value is not an error.", kDelete, BodyKind::kNone, "",
       R"({"count":1})"},
      remove},
     {{Method::kGet, "/cache/{key...}", kGroup,
-      "Compatibility route: return the value of a key in the default region.", kOldGet, Body::kNone,
-      "", "ada", Access::kKnown, "", true},
+      "Compatibility route: return the value of a key in the default region.", kOldGet,
+      BodyKind::kNone, "", "ada", RouteAccess::kKnown, "", true},
      get},
     {{Method::kPost, "/cache", kGroup, "Compatibility route: store a value in the default region.",
-      kOldPut, Body::kJson, R"({"key":"user-7","value":"ada"})", kStored, Access::kKnown,
+      kOldPut, BodyKind::kJson, R"({"key":"user-7","value":"ada"})", kStored, RouteAccess::kKnown,
       R"({"ttl":"10m"})"},
      put_old},
 };
 
 }  // namespace
 
-void bind_cache(const ServiceParts& parts, Router& router) {
+void bind_cache(const ServiceDependencies& parts, Router& router) {
   cache::Caches& caches = verb::api_of<cache::Verbs>(parts.services);
   add_routes(kRows, std::make_shared<RouteContext>(RouteContext{caches, parts.clock}), router);
 }

@@ -25,8 +25,8 @@ class CachesOverHttp : public ::testing::Test {
   }
 
   kv::Cluster cluster_;
-  listener::StampClock clock_{cluster_.now};
-  listener::HandTimer timer_;
+  listener::FakeClock clock_{cluster_.now};
+  listener::ManualTimer timer_;
   service::cache::Caches caches_{cluster_};
   verb::AnyApi any_{caches_};
   Router router_;

@@ -12,7 +12,7 @@
 namespace quorate::server {
 namespace {
 
-using service::cache::Backing;
+using service::cache::BackingStore;
 using service::cache::Region;
 
 // A delayed write from the cache must not overwrite a newer value in Redis. So both scripts reject
@@ -48,7 +48,7 @@ std::string padded(uint64_t number) {
   return std::string(kDigits - digits.size(), '0') + digits;
 }
 
-std::string fence_of(const Backing::Access& access) {
+std::string fence_of(const BackingStore::StoreRequest& access) {
   return "quorate:fence:" + std::to_string(access.region.birth) + ":" +
          std::to_string(slot_of(access.key));
 }
@@ -106,7 +106,7 @@ Status RedisBacking::ready(const Region& region) {
   return link->ready();
 }
 
-void RedisBacking::load(const Access& access, Loaded done) {
+void RedisBacking::load(const StoreRequest& access, Loaded done) {
   if (const Status status = ready(access.region); !status.ok()) {
     done(status, {});
     return;
@@ -137,7 +137,7 @@ void RedisBacking::load(const Access& access, Loaded done) {
              });
 }
 
-void RedisBacking::save(const Access& access, const Value& value, Saved done) {
+void RedisBacking::save(const StoreRequest& access, const Value& value, Saved done) {
   if (const Status status = ready(access.region); !status.ok()) {
     done(status, false);
     return;

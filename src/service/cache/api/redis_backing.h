@@ -16,23 +16,23 @@
 
 namespace quorate::server {
 
-class RedisBacking final : public service::cache::Backing {
+class RedisBacking final : public service::cache::BackingStore {
  public:
-  explicit RedisBacking(const RedisLink::World& world) : world_(world) {}
+  explicit RedisBacking(const RedisLink::Environment& world) : world_(world) {}
   ~RedisBacking() override;
   RedisBacking(const RedisBacking&) = delete;
   RedisBacking& operator=(const RedisBacking&) = delete;
 
   [[nodiscard]] Status ready(const service::cache::Region& region) override;
-  void load(const Access& access, Loaded done) override;
-  void save(const Access& access, const Value& value, Saved done) override;
+  void load(const StoreRequest& access, Loaded done) override;
+  void save(const StoreRequest& access, const Value& value, Saved done) override;
 
  private:
   // Returns the connection to the region's server. It is null only for an invalid address, which
   // Regions::configure() does not accept.
   [[nodiscard]] RedisLink* link_of(const service::cache::Region& region);
 
-  const RedisLink::World world_;
+  const RedisLink::Environment world_;
   std::map<std::string, std::shared_ptr<RedisLink>, std::less<>> links_;  // by address
 };
 

@@ -28,59 +28,60 @@ std::optional<std::string_view> take_line(std::string_view& bytes) {
 }
 
 // Parses an item that is not an array.
-Taken take_item(char kind, std::string_view text, std::string_view& bytes, RedisReply& reply) {
+ParseStatus take_item(char kind, std::string_view text, std::string_view& bytes,
+                      RedisReply& reply) {
   if (kind == '+' || kind == '-' || kind == ':') {
     reply.items.emplace_back(text);
-    return Taken::kWhole;
+    return ParseStatus::kWhole;
   }
   int64_t size = 0;
   if (kind != '$' || !read_whole(text, size) || size > kReplyBytesMax) {
-    return Taken::kWrong;
+    return ParseStatus::kWrong;
   }
   if (size < 0) {
     reply.items.emplace_back();
-    return Taken::kWhole;
+    return ParseStatus::kWhole;
   }
   const auto length = static_cast<size_t>(size);
   if (bytes.size() < length + 2) {
-    return Taken::kPart;
+    return ParseStatus::kPart;
   }
   reply.items.emplace_back(bytes.substr(0, length));
   bytes.remove_prefix(length + 2);
-  return Taken::kWhole;
+  return ParseStatus::kWhole;
 }
 
 }  // namespace
 
-Taken take_reply(std::string_view& bytes, RedisReply& reply) {
+ParseStatus take_reply(std::string_view& bytes, RedisReply& reply) {
   reply = {};
   std::string_view rest = bytes;
   int64_t left = 1;
   for (bool is_first = true; left > 0; --left) {
     const std::optional<std::string_view> line = take_line(rest);
     if (!line.has_value()) {
-      return Taken::kPart;
+      return ParseStatus::kPart;
     }
     if (line->empty()) {
-      return Taken::kWrong;
+      return ParseStatus::kWrong;
     }
     if (is_first && line->front() == '*') {
       if (!read_whole(line->substr(1), left) || left > kReplyItemsMax) {
-        return Taken::kWrong;
+        return ParseStatus::kWrong;
       }
       // The array header is not an item, so compensate for the --left at the end of this iteration.
       ++left;
     } else {
       reply.is_error = is_first && line->front() == '-';
-      const Taken taken = take_item(line->front(), line->substr(1), rest, reply);
-      if (taken != Taken::kWhole) {
+      const ParseStatus taken = take_item(line->front(), line->substr(1), rest, reply);
+      if (taken != ParseStatus::kWhole) {
         return taken;
       }
     }
     is_first = false;
   }
   bytes = rest;
-  return Taken::kWhole;
+  return ParseStatus::kWhole;
 }
 
 void write_command(const std::vector<std::string_view>& words, std::string& out) {
@@ -273,8 +274,8 @@ void RedisLink::on_bytes(size_t size) {
   std::string_view rest = bytes;
   const uint64_t connection = connection_;
   RedisReply reply;
-  Taken taken = Taken::kPart;
-  while (connection == connection_ && (taken = take_reply(rest, reply)) == Taken::kWhole) {
+  ParseStatus taken = ParseStatus::kPart;
+  while (connection == connection_ && (taken = take_reply(rest, reply)) == ParseStatus::kWhole) {
     if (calls_.empty()) {
       return fail("it sent a response without a request");
     }
@@ -285,7 +286,7 @@ void RedisLink::on_bytes(size_t size) {
   if (connection != connection_) {
     return;
   }
-  if (taken == Taken::kWrong) {
+  if (taken == ParseStatus::kWrong) {
     return fail("it does not speak the Redis protocol");
   }
   // A long reply arrives in many pieces. The buffer is moved, because copying it for each piece

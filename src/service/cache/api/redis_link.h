@@ -34,22 +34,22 @@ struct RedisReply {
   std::vector<std::string> items = {};  // a null reply becomes an empty string
 };
 
-enum class Taken : uint8_t { kWhole, kPart, kWrong };
+enum class ParseStatus : uint8_t { kWhole, kPart, kWrong };
 // Removes one reply from the front of the bytes, if it is complete.
-[[nodiscard]] Taken take_reply(std::string_view& bytes, RedisReply& reply);
+[[nodiscard]] ParseStatus take_reply(std::string_view& bytes, RedisReply& reply);
 
 void write_command(const std::vector<std::string_view>& words, std::string& out);
 
 class RedisLink : public std::enable_shared_from_this<RedisLink> {
  public:
   using Done = UniqueFunction<void(const Status&, const RedisReply&)>;
-  struct World {
+  struct Environment {
     boost::asio::io_context& io;
     env::Timer& timer;
     const env::Clock& clock;
   };
 
-  RedisLink(const World& world, service::cache::RedisAddress address)
+  RedisLink(const Environment& world, service::cache::RedisAddress address)
       : world_(world), address_(std::move(address)), socket_(world.io) {}
 
   void call(const std::vector<std::string_view>& words, Done done);
@@ -78,7 +78,7 @@ class RedisLink : public std::enable_shared_from_this<RedisLink> {
   void fail(const std::string& why);
   [[nodiscard]] Status unreachable() const;
 
-  const World world_;
+  const Environment world_;
   const service::cache::RedisAddress address_;
   boost::asio::ip::tcp::socket socket_;
   State state_ = State::kIdle;

@@ -46,7 +46,7 @@ TEST(redis_link, an_unresponsive_server_is_retried_repeatedly) {
   boost::asio::io_context io;
   HandClock clock;
   HandTimer timer;
-  const auto link = std::make_shared<RedisLink>(RedisLink::World{io, timer, clock},
+  const auto link = std::make_shared<RedisLink>(RedisLink::Environment{io, timer, clock},
                                                 service::cache::RedisAddress{.host = "127.0.0.1"});
   Status outcome;
   link->call({"PING"}, [&](const Status& status, const RedisReply&) { outcome = status; });

@@ -19,8 +19,8 @@ namespace quorate::resp {
 namespace {
 
 namespace cache = service::cache;
-using state::Origin;
-using Taken = Session::Taken;
+using state::AnswerOrigin;
+using AcceptResult = Session::AcceptResult;
 
 cache::Caches& caches_of(Client& client) { return client.context().of<cache::Verbs>(); }
 
@@ -30,19 +30,19 @@ verb::CallOptions reading(const Client& client) {
 }
 
 // CACHE.GET region key [VERSION]; with VERSION it returns the value and its version, for CACHE.CAS
-Taken get(Client& client, Arguments arguments) {
+AcceptResult get(Client& client, Arguments arguments) {
   const bool wants_version = arguments.size() == 4 && is_word(arguments[3], "version");
   if (arguments.size() > 3 && !wants_version) {
     return client.refuse("ERR syntax error");
   }
-  const std::optional<Ticket> ticket = client.begin_read();
+  const std::optional<ReplyTicket> ticket = client.begin_read();
   if (!ticket.has_value()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   caches_of(client).call(cache::Get{arguments[1], arguments[2]}, reading(client),
                          [place = place_of(client, *ticket), wants_version](
-                             const Result<cache::Entry>& entry, const Origin& origin) {
-                           place.report_if_timed_out(entry, origin, Subject::kCache);
+                             const Result<cache::Entry>& entry, const AnswerOrigin& origin) {
+                           place.report_if_timed_out(entry, origin, RequestKind::kCache);
                            if (entry.ok()) {
                              place.finish([&](Reply& reply) {
                                if (wants_version) {
@@ -59,20 +59,20 @@ Taken get(Client& client, Arguments arguments) {
                              place.fail(entry.status());
                            }
                          });
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
 // CACHE.GETMANY region key [key ...]. The reply has the same form as that of MGET.
-Taken get_many(Client& client, Arguments arguments) {
-  const std::optional<Ticket> ticket = client.begin_read();
+AcceptResult get_many(Client& client, Arguments arguments) {
+  const std::optional<ReplyTicket> ticket = client.begin_read();
   if (!ticket.has_value()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   cache::GetMany verb{arguments[1], {arguments.begin() + 2, arguments.end()}};
   caches_of(client).call(verb, reading(client),
                          [place = place_of(client, *ticket), count = verb.keys.size()](
-                             const Result<cache::Entries>& entries, const Origin& origin) {
-                           place.report_if_timed_out(entries, origin, Subject::kCache);
+                             const Result<cache::Entries>& entries, const AnswerOrigin& origin) {
+                           place.report_if_timed_out(entries, origin, RequestKind::kCache);
                            if (!entries.ok()) {
                              return place.fail(entries.status());
                            }
@@ -87,19 +87,19 @@ Taken get_many(Client& client, Arguments arguments) {
                              }
                            });
                          });
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
 template <class V>
-Taken write(Client& client, const V& verb, const std::vector<std::string_view>& keys) {
-  const std::optional<Ticket> ticket = client.begin_write({}, keys);
+AcceptResult write(Client& client, const V& verb, const std::vector<std::string_view>& keys) {
+  const std::optional<ReplyTicket> ticket = client.begin_write({}, keys);
   if (!ticket.has_value()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   caches_of(client).call(verb, call_options(client),
                          [place = place_of(client, *ticket)](
-                             const Result<typename V::Answer>& answer, const Origin& origin) {
-                           place.report_if_timed_out(answer, origin, Subject::kCache);
+                             const Result<typename V::Answer>& answer, const AnswerOrigin& origin) {
+                           place.report_if_timed_out(answer, origin, RequestKind::kCache);
                            place.finish([&](Reply& reply) {
                              if (answer.ok()) {
                                ReplySink::write(verb::Printable(*answer), V::kVerb.reply, reply);
@@ -108,17 +108,17 @@ Taken write(Client& client, const V& verb, const std::vector<std::string_view>& 
                              }
                            });
                          });
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
 // CACHE.PUT region key value [TTL ms]; CACHE.CAS region key value [VERSION n] [TTL ms];
 // CACHE.STORE region key value load [TTL ms], where `load` is the token from CACHE.LOAD
 template <class V>
-Taken write_one(Client& client, Arguments arguments) {
+AcceptResult write_one(Client& client, Arguments arguments) {
   // Insert the word "value" before the value, which clients pass as the third positional argument.
   // The value may be empty, so V declares it as an optional field, and read_words() expects the
   // name of an optional field before its value.
-  constexpr bool kHasLoad = std::same_as<V, cache::Store>;
+  constexpr bool kHasLoad = std::same_as<V, cache::CompleteLoad>;
   std::vector<std::string_view> words = {arguments[1], arguments[2]};
   if (kHasLoad) {
     words.push_back(arguments[4]);
@@ -133,13 +133,13 @@ Taken write_one(Client& client, Arguments arguments) {
 }
 
 // CACHE.DELETE region key [key ...]
-Taken remove(Client& client, Arguments arguments) {
+AcceptResult remove(Client& client, Arguments arguments) {
   const cache::Delete verb{arguments[1], {arguments.begin() + 2, arguments.end()}};
   return write(client, verb, verb.keys);
 }
 
 // CACHE.PUTMANY region key value [key value ...]
-Taken put_many(Client& client, Arguments arguments) {
+AcceptResult put_many(Client& client, Arguments arguments) {
   if (arguments.size() % 2 != 0) {
     return client.refuse("ERR wrong number of arguments for 'cache.putmany' command");
   }
@@ -153,7 +153,7 @@ Taken put_many(Client& client, Arguments arguments) {
 }
 
 // CACHE.CASMANY region key value version [key value version ...]
-Taken cas_many(Client& client, Arguments arguments) {
+AcceptResult cas_many(Client& client, Arguments arguments) {
   cache::CasMany verb{arguments[1], {}};
   std::vector<std::string_view> keys;
   for (size_t at = 2; at + 2 < arguments.size(); at += 3) {
@@ -174,7 +174,7 @@ constexpr std::string_view kSince = "7.0.15";
 constexpr uint32_t kReadFlags = kReadOnly | kNoScript | kNoMulti;
 constexpr uint32_t kChange = kWrite | kNoScript | kNoMulti;
 
-constexpr Row kCacheCommands[] = {
+constexpr CommandSpec kCacheCommands[] = {
     {"cache.get", -3, kReadFlags, 2, 2, 1, "cache", kSince,
      "Returns the current value, from this node's memory if it is cached; with VERSION, also its "
      "version.",
@@ -189,7 +189,7 @@ constexpr Row kCacheCommands[] = {
      write_one<cache::Cas>},
     {"cache.store", -5, kChange, 2, 2, 1, "cache", kSince,
      "Stores a value with the load token from cache.load, unless the key has changed since.",
-     write_one<cache::Store>},
+     write_one<cache::CompleteLoad>},
     {"cache.putmany", -4, kChange, 2, -2, 2, "cache", kSince, "Stores several values.", put_many},
     {"cache.casmany", -5, kChange, 2, -3, 3, "cache", kSince,
      "Stores each value if its key has the given version; version 0 means no value.", cas_many},
@@ -199,6 +199,6 @@ constexpr Row kCacheCommands[] = {
 
 }  // namespace
 
-std::span<const Row> cache_rows() { return kCacheCommands; }
+std::span<const CommandSpec> cache_rows() { return kCacheCommands; }
 
 }  // namespace quorate::resp

@@ -134,18 +134,18 @@ constexpr std::string_view kIntro =
     "  quorate lock run ls -- COMMAND        Use 'run' if the lock is named like a subcommand.";
 
 // "lock NAME -- CMD" is short for "lock run NAME -- CMD". The short form is recognised by the "--".
-Exit lock_main(const std::vector<std::string>& words, Io& io) {
+ExitCode lock_main(const std::vector<std::string>& words, Io& io) {
   std::vector<std::string> all = words;
   const bool has_command = std::find(words.begin(), words.end(), "--") != words.end();
   if (!words.empty() && has_command && (words[0] != "run") && !is_command(words[0])) {
     all.insert(all.begin(), "run");
   }
-  const Exit exit = run_command("lock", kIntro, lock_commands(), all, io);
+  const ExitCode exit = run_command("lock", kIntro, lock_commands(), all, io);
   // After a usage error, print a hint. The user may have meant to run a command under a lock, but
   // forgot the "--" or chose a lock name that is also a subcommand.
   const bool is_name = !all.empty() && !all[0].starts_with('-') && all[0] != "run" &&
                        has_command == is_command(all[0]);
-  if (exit == Exit::kUsage && is_name) {
+  if (exit == ExitCode::kUsage && is_name) {
     io.error("To run a command under the lock '" + all[0] + "': quorate lock " +
              (has_command ? "run " : "") + all[0] + " -- COMMAND\n");
   }
@@ -161,7 +161,7 @@ namespace {
 // Sends a command that may wait for a lock. If the wait is cut off, because the node stops or the
 // connection breaks, the command is sent again with the remaining wait time.
 template <class V>
-client::Answered<V> ask_for_hold(Session& session, const V& verb) {
+client::ResponseOrError<V> ask_for_hold(Session& session, const V& verb) {
   const Result<Duration> wait =
       parse_span(session.arguments().value("--wait").value_or("0"), "--wait");
   RETURN_IF_ERROR(wait);
@@ -170,7 +170,8 @@ client::Answered<V> ask_for_hold(Session& session, const V& verb) {
     client::HttpClient http = session.client_for(left);
     client::Call how = client::with_key();
     how.waits = true;
-    const client::Texts waits = left == Duration() ? client::Texts() : client::waiting_for(left);
+    const client::ExtraFields waits =
+        left == Duration() ? client::ExtraFields() : client::waiting_for(left);
     auto answer = client::ask(http, verb, how, passed(session, {"--domain", "--lease"}, waits));
     if (!http.is_wait_cut() || client::left_until(end) == Duration()) {
       return answer;
@@ -181,13 +182,13 @@ client::Answered<V> ask_for_hold(Session& session, const V& verb) {
 
 // Runs Upgrade or Downgrade. The two arguments are the name of the lock and its owner.
 template <class V>
-Exit change_mode(Session& session) {
+ExitCode change_mode(Session& session) {
   const Arguments& arguments = session.arguments();
   const auto answer = ask_for_hold(session, V{{.owner = arguments.words[1]}, arguments.words[0]});
   if (!answer.ok()) {
     return fail_to_take(session, answer.status(), Names(arguments.words).first(1));
   }
-  return show(session, answer, [](const lock::Acquired& held) {
+  return show(session, answer, [](const lock::AcquireResult& held) {
     return "token " + std::to_string(held.token.value()) + "\n";
   });
 }
@@ -203,7 +204,7 @@ std::string new_owner() {
          client::new_idempotency_key().substr(0, 8);
 }
 
-Exit fail_to_take(Session& session, const Status& status, Names names) {
+ExitCode fail_to_take(Session& session, const Status& status, Names names) {
   const bool is_busy =
       status.code() == Code::kTimeout || status.code() == Code::kPreconditionFailed;
   std::string text = status.message();
@@ -214,9 +215,9 @@ Exit fail_to_take(Session& session, const Status& status, Names names) {
           "; " + (names.size() == 1 ? std::string() : shown(name) + " is ") + "held by " + holders;
     }
   }
-  const Exit exit = session.fail(status.saying(std::move(text)));
+  const ExitCode exit = session.fail(status.saying(std::move(text)));
   const bool is_refusal = status.code() == Code::kTimeout || status.code() == Code::kDeadlock;
-  return is_refusal ? Exit::kRefused : exit;
+  return is_refusal ? ExitCode::kRefused : exit;
 }
 
 Result<LockItems> items_of(const Session& session, Names names) {
@@ -244,7 +245,7 @@ Result<LockItems> items_of(const Session& session, Names names) {
   return items;
 }
 
-Exit lock_acquire(Session& session) {
+ExitCode lock_acquire(Session& session) {
   const Arguments& arguments = session.arguments();
   const Result<LockItems> items = items_of(session, arguments.words);
   if (!items.ok()) {
@@ -258,15 +259,15 @@ Exit lock_acquire(Session& session) {
   if (!answer.ok()) {
     return fail_to_take(session, answer.status(), arguments.words);
   }
-  return show(session, answer, [&](const lock::Acquired& taken) {
+  return show(session, answer, [&](const lock::AcquireResult& taken) {
     return "token " + std::to_string(taken.token.value()) + "\towner " + owner + "\n";
   });
 }
 
-Exit lock_upgrade(Session& session) { return change_mode<lock::Upgrade>(session); }
-Exit lock_downgrade(Session& session) { return change_mode<lock::Downgrade>(session); }
+ExitCode lock_upgrade(Session& session) { return change_mode<lock::Upgrade>(session); }
+ExitCode lock_downgrade(Session& session) { return change_mode<lock::Downgrade>(session); }
 
-Exit lock_release(Session& session) {
+ExitCode lock_release(Session& session) {
   const Arguments& arguments = session.arguments();
   lock::Release release = {.who = {.owner = arguments.words[1]},
                            .name = arguments.words[0],
@@ -281,13 +282,14 @@ Exit lock_release(Session& session) {
     }
     release.token = Token(*token);
   }
-  return show(session, ask(session, release, {"--domain"}), [](const lock::Released& released) {
-    const uint64_t left = released.left;
-    if (left == 0) {
-      return std::string("released\n");
-    }
-    return "still held " + std::to_string(left) + " time(s)\n";
-  });
+  return show(session, ask(session, release, {"--domain"}),
+              [](const lock::ReleaseResult& released) {
+                const uint64_t left = released.left;
+                if (left == 0) {
+                  return std::string("released\n");
+                }
+                return "still held " + std::to_string(left) + " time(s)\n";
+              });
 }
 
 // ---- inspecting ---------------------------------------------------------------------------------
@@ -331,7 +333,8 @@ Duration time_since(Stamp stamp) {
   return std::max(Stamp::from_millis(now.count()) - stamp, Duration());
 }
 
-std::string describe_details(const std::string& name, const Received<lock::LockDetails>& lock) {
+std::string describe_details(const std::string& name,
+                             const DecodedResponse<lock::LockDetails>& lock) {
   std::string text = shown(name) + ": " + std::to_string(lock.holder_count) + " holder(s), " +
                      std::to_string(lock.waiter_count) + " waiter(s)";
   if (lock.limit != 0) {
@@ -351,12 +354,13 @@ std::string describe_details(const std::string& name, const Received<lock::LockD
 
 // The remaining lease time and the awaited locks are not decoded into OwnerDetails, so they are
 // read from the JSON of the response.
-std::string describe_owner(const std::string& name, const Received<lock::OwnerDetails>& owner) {
+std::string describe_owner(const std::string& name,
+                           const DecodedResponse<lock::OwnerDetails>& owner) {
   const json::object& more = owner.body->tree.get_object();
   const auto left = Duration::millis(static_cast<int64_t>(get_number(more, "lease_left_ms")));
   std::string text = name + ": lease " + seconds_of(owner.lease) + "; expires within " +
                      seconds_of(left) + " if it is not renewed\n";
-  for (const lock::Held& held : owner.held) {
+  for (const lock::HeldLock& held : owner.held) {
     text += "  holds  " + word_for(held.mode) + "  " + shown(held.name) + "  token " +
             std::to_string(held.token.value()) + "\n";
   }
@@ -367,9 +371,9 @@ std::string describe_owner(const std::string& name, const Received<lock::OwnerDe
 }
 
 // Splits the stream of a watch into lines, and prints them.
-class LockLines {
+class LockPrinter {
  public:
-  LockLines(Session& session, uint64_t max) : session_(session), left_(max) {}
+  LockPrinter(Session& session, uint64_t max) : session_(session), left_(max) {}
 
   // Returns false when enough events were printed.
   bool handle_chunk(std::string_view piece) {
@@ -422,7 +426,7 @@ class LockLines {
 std::string holders_of(Session& session, std::string_view name) {
   const lock::Info info = {.name = name};
   const auto lock = client::received<lock::LockDetails>(client::body_of(session.call_once(
-      client::call_of(info.kVerb, client::Fields(info), {}, domain_of(session)))));
+      client::call_of(info.kVerb, client::RequestFields(info), {}, domain_of(session)))));
   if (!lock.ok() || lock->holders.empty()) {
     return "";
   }
@@ -432,7 +436,7 @@ std::string holders_of(Session& session, std::string_view name) {
 }
 
 // Lists the locks in use, and fetches page after page until the list is complete.
-Exit lock_list(Session& session) {
+ExitCode lock_list(Session& session) {
   std::string prefix;
   if (!session.arguments().words.empty()) {
     prefix = session.arguments().words[0];
@@ -454,43 +458,43 @@ Exit lock_list(Session& session) {
   if (!session.json()) {
     session.print(table(rows, 3));
   }
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
-Exit lock_info(Session& session) {
+ExitCode lock_info(Session& session) {
   const std::string& name = session.arguments().words[0];
   return show(session, ask(session, lock::Info{.name = name}, {"--domain"}),
               [&](const auto& body) { return describe_details(name, body); });
 }
 
-Exit lock_owner(Session& session) {
+ExitCode lock_owner(Session& session) {
   const std::string& name = session.arguments().words[0];
-  return show(session, ask(session, lock::OwnerOf{{.owner = name}}, {"--domain"}),
+  return show(session, ask(session, lock::GetOwner{{.owner = name}}, {"--domain"}),
               [&](const auto& body) { return describe_owner(name, body); });
 }
 
 // If the node fails, the watch reconnects to another node, which sends the state of all locks
 // again.
-Exit lock_watch(Session& session) {
+ExitCode lock_watch(Session& session) {
   const Arguments& arguments = session.arguments();
   const Result<uint64_t> count = parse_whole(arguments.value("--count").value_or("0"), "--count");
   if (!count.ok()) {
     return session.usage_error(count.status().message());
   }
-  LockLines lines(session, *count == 0 ? UINT64_MAX : *count);
+  LockPrinter lines(session, *count == 0 ? UINT64_MAX : *count);
   for (RetryTimer retry_timer = session.retry_timer();;) {
-    Target target("/v1/locks:watch");
+    UrlBuilder target("/v1/locks:watch");
     target.pass(arguments, "--domain", "domain");
     target.add("prefix", arguments.words.empty() ? "" : arguments.words[0]).add("format", "lines");
     lines.begin_again();
     const Status status =
         session.stream({.target = target.text()}, kSilence,
                        [&](std::string piece) { return lines.handle_chunk(piece); });
-    if (!status.ok() && row_of(status.code()).retry == Retry::kNo) {
+    if (!status.ok() && row_of(status.code()).retry == RetrySafety::kNo) {
       return session.fail(status);
     }
     if (status.ok() && lines.is_enough()) {
-      return Exit::kDone;
+      return ExitCode::kDone;
     }
     if (lines.moved()) {
       retry_timer = session.retry_timer();

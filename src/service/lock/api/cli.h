@@ -14,27 +14,27 @@
 namespace quorate::cli {
 
 [[nodiscard]] std::span<const Command> lock_commands();
-[[nodiscard]] Exit lock_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode lock_main(const std::vector<std::string>& words, Io& io);
 
 // The pause before a blocking lock request is sent again after its connection was lost.
 inline constexpr std::chrono::milliseconds kPauseBetweenWaits(50);
 
-[[nodiscard]] Exit lock_list(Session& session);
-[[nodiscard]] Exit lock_info(Session& session);
-[[nodiscard]] Exit lock_owner(Session& session);
-[[nodiscard]] Exit lock_watch(Session& session);
+[[nodiscard]] ExitCode lock_list(Session& session);
+[[nodiscard]] ExitCode lock_info(Session& session);
+[[nodiscard]] ExitCode lock_owner(Session& session);
+[[nodiscard]] ExitCode lock_watch(Session& session);
 
-[[nodiscard]] Exit lock_acquire(Session& session);
-[[nodiscard]] Exit lock_upgrade(Session& session);
-[[nodiscard]] Exit lock_downgrade(Session& session);
-[[nodiscard]] Exit lock_release(Session& session);
+[[nodiscard]] ExitCode lock_acquire(Session& session);
+[[nodiscard]] ExitCode lock_upgrade(Session& session);
+[[nodiscard]] ExitCode lock_downgrade(Session& session);
+[[nodiscard]] ExitCode lock_release(Session& session);
 
 // `quorate lock run`: runs a command while holding a lock. Implemented in cli_run.cc.
-[[nodiscard]] Exit lock_run(Session& session);
+[[nodiscard]] ExitCode lock_run(Session& session);
 
 // Returns the --domain flag, if given, which selects the namespace of the locks. Every lock request
 // must forward it to the server.
-[[nodiscard]] inline client::Texts domain_of(const Session& session) {
+[[nodiscard]] inline client::ExtraFields domain_of(const Session& session) {
   return passed(session, {"--domain"});
 }
 // items_of() returns the locks to acquire: one per name, in the mode that --shared or --permits
@@ -46,8 +46,8 @@ using LockItems = std::vector<service::lock::Acquire::Item>;
 // an empty string if the lock is free or its holders cannot be determined.
 [[nodiscard]] std::string holders_of(Session& session, std::string_view name);
 // Reports a failed acquire like Session::fail(). If a lock was not free, the message also names its
-// holders. A timeout or a deadlock gives Exit::kRefused.
-[[nodiscard]] Exit fail_to_take(Session& session, const Status& status, Names names);
+// holders. A timeout or a deadlock gives ExitCode::kRefused.
+[[nodiscard]] ExitCode fail_to_take(Session& session, const Status& status, Names names);
 // Returns a unique owner name for this process: host name, process id and a random suffix.
 [[nodiscard]] std::string new_owner();
 

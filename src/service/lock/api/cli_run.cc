@@ -2,7 +2,7 @@
 // quorate lock NAME... -- CMD: acquires one or more locks, and lets the command run only while they
 // are held.
 //
-// By default, the locks are held by a new lock owner. A background thread (Keeper) renews the
+// By default, the locks are held by a new lock owner. A background thread (LeaseRenewer) renews the
 // owner's lease, and the owner is closed at the end. If the lease expires, or another client
 // force-releases a lock, the command gets SIGTERM, and SIGKILL after a grace period.
 //
@@ -189,21 +189,21 @@ void Child::signal_all(int number) const {
   }
 }
 
-// Claim: the request for the locks that "quorate lock run" acquires together for its command. The
-// request may wait for a day, so it must survive lost connections, stopped nodes and the expiry of
-// its idempotency key.
+// LockAcquisition: the request for the locks that "quorate lock run" acquires together for its
+// command. The request may wait for a day, so it must survive lost connections, stopped nodes and
+// the expiry of its idempotency key.
 //
 // Closing the lock owner is the simplest way to abandon the request, but is not possible if another
-// process shares the owner. The Claim must then cancel its wait, and release any locks that were
-// granted in the meantime.
+// process shares the owner. The LockAcquisition must then cancel its wait, and release any locks
+// that were granted in the meantime.
 
-class Claim {
+class LockAcquisition {
  public:
   using Clock = client::LeaseClock;
   using IsOver = std::function<bool()>;
 
-  // The strings that `items` point to must outlive the Claim.
-  Claim(const Session& session, const std::string& owner, LockItems items);
+  // The strings that `items` point to must outlive the LockAcquisition.
+  LockAcquisition(const Session& session, const std::string& owner, LockItems items);
 
   // Records which locks and permits the owner holds before the acquire is sent. If the response is
   // lost, fate_of() compares with these counts to tell whether the acquire was granted.
@@ -219,7 +219,7 @@ class Claim {
   bool release(client::HttpClient& http) const;
 
  private:
-  struct Fate {
+  struct AcquireOutcome {
     uint64_t token = 0;   // 0: the locks were not granted
     uint64_t ticket = 0;  // the ticket of the wait; 0: the owner does not wait
   };
@@ -230,17 +230,18 @@ class Claim {
   };
 
   template <class V>
-  [[nodiscard]] client::Answered<V> send(client::HttpClient& http, const V& verb,
-                                         client::Call how = client::with_key()) const {
+  [[nodiscard]] client::ResponseOrError<V> send(client::HttpClient& http, const V& verb,
+                                                client::Call how = client::with_key()) const {
     return client::ask(http, verb, std::move(how), domain_of(session_));
   }
   // Finds out whether the locks were granted, by comparing the locks that the owner holds now with
   // those it held before. This is needed once the cluster has forgotten the request's idempotency
   // key.
-  [[nodiscard]] Result<Fate> fate_of(client::HttpClient& http, const IsOver& is_over) const;
+  [[nodiscard]] Result<AcquireOutcome> fate_of(client::HttpClient& http,
+                                               const IsOver& is_over) const;
   // Resends an acquire request with the same idempotency key, only to learn its outcome. If the
   // request is still queued for the locks, it stays queued, and this call does not wait for it.
-  [[nodiscard]] Result<Fate> ask_again(client::HttpClient& http, Request request) const;
+  [[nodiscard]] Result<AcquireOutcome> ask_again(client::HttpClient& http, Request request) const;
 
   const Session& session_;
   const std::string owner_;
@@ -256,11 +257,11 @@ namespace lock = service::lock;
 using client::left_until;
 
 // The Acquire request carries no lease duration, because that was set when the owner was created.
-Claim::Claim(const Session& session, const std::string& owner, LockItems items)
+LockAcquisition::LockAcquisition(const Session& session, const std::string& owner, LockItems items)
     : session_(session), owner_(owner), items_(std::move(items)), request_{{who_, items_}} {}
 
-void Claim::note_held(const lock::OwnerDetails& owner) {
-  for (const lock::Held& each : owner.held) {
+void LockAcquisition::note_held(const lock::OwnerDetails& owner) {
+  for (const lock::HeldLock& each : owner.held) {
     held_[std::string(each.name)] = each.count;
   }
 }
@@ -269,7 +270,7 @@ void Claim::note_held(const lock::OwnerDetails& owner) {
 // lock is acquired only once. This loop sends a new request, with the remaining wait time, in two
 // cases: a node cancelled the wait because the connection closed, or the idempotency key has
 // expired.
-Result<uint64_t> Claim::acquire(Duration wait, const IsOver& is_over) {
+Result<uint64_t> LockAcquisition::acquire(Duration wait, const IsOver& is_over) {
   const Clock::time_point end = Clock::now() + client::nanos(wait);
   for (;;) {
     const Duration left = left_until(end);
@@ -292,7 +293,7 @@ Result<uint64_t> Claim::acquire(Duration wait, const IsOver& is_over) {
     const bool is_forgotten = said.status().reason() == Reason::kForgotten;
     const bool goes_on = http.is_wait_cut() || is_forgotten;
     if (is_forgotten) {
-      const Result<Fate> fate = fate_of(http, is_over);
+      const Result<AcquireOutcome> fate = fate_of(http, is_over);
       if (!fate.ok()) {
         return answer;
       }
@@ -314,28 +315,30 @@ Result<uint64_t> Claim::acquire(Duration wait, const IsOver& is_over) {
   }
 }
 
-Result<Claim::Fate> Claim::fate_of(client::HttpClient& http, const IsOver& is_over) const {
-  const auto owner = send(http, lock::OwnerOf{who_}, {.idempotent = true, .is_over = is_over});
+Result<LockAcquisition::AcquireOutcome> LockAcquisition::fate_of(client::HttpClient& http,
+                                                                 const IsOver& is_over) const {
+  const auto owner = send(http, lock::GetOwner{who_}, {.idempotent = true, .is_over = is_over});
   RETURN_IF_ERROR(owner);
   if (!owner->has("wait")) {
     return Status(Code::kCorrupted, "the response does not describe a lock owner");
   }
   if (owner->wait.state == lock::WaitState::kWaiting) {
-    return Fate{.ticket = owner->wait.ticket.value()};
+    return AcquireOutcome{.ticket = owner->wait.ticket.value()};
   }
-  Fate fate;
+  AcquireOutcome fate;
   for (const lock::Acquire::Item& item : items_) {
     const auto before = held_.find(item.name);
-    const auto now = std::ranges::find(owner->held, item.name, &lock::Held::name);
+    const auto now = std::ranges::find(owner->held, item.name, &lock::HeldLock::name);
     if (now == owner->held.end() || now->count <= (before == held_.end() ? 0 : before->second)) {
-      return Fate();
+      return AcquireOutcome();
     }
     fate.token = std::max(fate.token, now->token.value());
   }
   return fate;
 }
 
-Result<Claim::Fate> Claim::ask_again(client::HttpClient& http, Request request) const {
+Result<LockAcquisition::AcquireOutcome> LockAcquisition::ask_again(client::HttpClient& http,
+                                                                   Request request) const {
   request.verb.background = true;
   client::Call call = client::with_key(request.key);
   call.age = Duration::nanos((Clock::now() - request.sent).count());
@@ -344,10 +347,10 @@ Result<Claim::Fate> Claim::ask_again(client::HttpClient& http, Request request) 
     return fate_of(http, {});
   }
   RETURN_IF_ERROR(said);
-  return Fate{.token = said->token.value(), .ticket = said->ticket.value()};
+  return AcquireOutcome{.token = said->token.value(), .ticket = said->ticket.value()};
 }
 
-void Claim::withdraw(Duration timeout) {
+void LockAcquisition::withdraw(Duration timeout) {
   std::unique_lock guard(mutex_);
   is_withdrawn_ = true;
   const Request request = request_;
@@ -358,13 +361,13 @@ void Claim::withdraw(Duration timeout) {
   client::Options options = session_.client_options();
   options.timeout = options.try_timeout = std::min(options.timeout, timeout);
   client::HttpClient http(options);
-  const Result<Fate> fate = ask_again(http, request);
+  const Result<AcquireOutcome> fate = ask_again(http, request);
   bool is_granted = fate.ok() && fate->token != 0;
   if (fate.ok() && fate->ticket != 0) {
     const lock::Ticket ticket(fate->ticket);
     const auto ended = send(http, lock::Cancel{who_, ticket});
     if (ended.ok() && !ended->cancelled) {
-      const auto wait = send(http, lock::WaitOf{who_}, {.idempotent = true});
+      const auto wait = send(http, lock::GetWait{who_}, {.idempotent = true});
       is_granted = wait.ok() && wait->ticket == ticket && wait->state == lock::WaitState::kGranted;
     }
   }
@@ -373,7 +376,7 @@ void Claim::withdraw(Duration timeout) {
   }
 }
 
-bool Claim::release(client::HttpClient& http) const {
+bool LockAcquisition::release(client::HttpClient& http) const {
   bool was_there = true;
   for (const lock::Acquire::Item& item : items_) {
     const uint64_t count = item.mode == lock::Mode::kPermits ? item.permits : 1;
@@ -383,23 +386,25 @@ bool Claim::release(client::HttpClient& http) const {
   return was_there;
 }
 
-// Keeper: a thread that renews the lease of a lock's owner, and detects when the lease is lost.
+// LeaseRenewer: a thread that renews the lease of a lock's owner, and detects when the lease is
+// lost.
 //
 // Expiry is judged by the local clock. The lease is counted from just before the last successful
 // renewal was sent, so network delays cannot make the lease seem longer. A late response does not
 // revive an expired lease. Another client may also break (force-release) a lock, which the next
 // renewal reports.
 
-class Keeper {
+class LeaseRenewer {
  public:
   using Clock = client::LeaseClock;
 
   // `renewal` is the request that renews the lease. `since` is the start of the current lease.
   // REQUIRES: the call that created or last renewed the lock owner began at `since`.
-  Keeper(client::Options options, client::Call renewal, Duration lease, Clock::time_point since);
-  ~Keeper();
-  Keeper(const Keeper&) = delete;
-  Keeper& operator=(const Keeper&) = delete;
+  LeaseRenewer(client::Options options, client::Call renewal, Duration lease,
+               Clock::time_point since);
+  ~LeaseRenewer();
+  LeaseRenewer(const LeaseRenewer&) = delete;
+  LeaseRenewer& operator=(const LeaseRenewer&) = delete;
 
   // watch() registers a callback that checks whether the command's locks are still held. The
   // renewing thread runs the callback whenever a renewal reports that one of the owner's locks was
@@ -424,8 +429,8 @@ class Keeper {
   std::thread thread_;
 };
 
-Keeper::Keeper(client::Options options, client::Call renewal, Duration lease,
-               Clock::time_point since)
+LeaseRenewer::LeaseRenewer(client::Options options, client::Call renewal, Duration lease,
+                           Clock::time_point since)
     : lease_(client::nanos(lease)), good_until_(since + lease_) {
   // A renewal request that hangs must time out early enough for a retry before the lease expires.
   options.timeout = Duration::nanos(lease.nanos() / 3);
@@ -433,7 +438,7 @@ Keeper::Keeper(client::Options options, client::Call renewal, Duration lease,
   thread_ = std::thread([this, options, call = std::move(renewal)] { run(options, call); });
 }
 
-Keeper::~Keeper() {
+LeaseRenewer::~LeaseRenewer() {
   {
     const std::lock_guard guard(mutex_);
     ends_ = true;
@@ -442,12 +447,12 @@ Keeper::~Keeper() {
   thread_.join();
 }
 
-void Keeper::watch(Holds holds) {
+void LeaseRenewer::watch(Holds holds) {
   const std::lock_guard guard(mutex_);
   holds_ = std::move(holds);
 }
 
-bool Keeper::holds(client::HttpClient& http, uint64_t broken) {
+bool LeaseRenewer::holds(client::HttpClient& http, uint64_t broken) {
   Holds holds;
   {
     const std::lock_guard guard(mutex_);
@@ -463,20 +468,21 @@ bool Keeper::holds(client::HttpClient& http, uint64_t broken) {
   return !said.ok() || *said;
 }
 
-bool Keeper::lost() const {
+bool LeaseRenewer::lost() const {
   if (Clock::now() >= good_until_.load()) {
     lost_ = true;
   }
   return lost_;
 }
 
-void Keeper::run(const client::Options& options, const client::Call& call) {
+void LeaseRenewer::run(const client::Options& options, const client::Call& call) {
   client::HttpClient http(options);
   std::unique_lock guard(mutex_);
   while (!ends_ && !lost()) {
     guard.unlock();
     const Clock::time_point sent = Clock::now();
-    const auto answer = client::received<service::lock::Owned>(client::body_of(http.call(call)));
+    const auto answer =
+        client::received<service::lock::OwnerLease>(client::body_of(http.call(call)));
     if (answer.status().code() == Code::kLeaseLost) {
       lost_ = true;
     } else if (answer.ok() && !lost()) {
@@ -496,7 +502,7 @@ using client::nanos;
 
 namespace {
 
-using Clock = Keeper::Clock;
+using Clock = LeaseRenewer::Clock;
 
 // The exit code that reports a lost lock. The command was then stopped, or never started.
 constexpr int kLost = 5;
@@ -517,7 +523,7 @@ Result<Duration> duration_of(const Arguments& arguments, std::string_view flag,
 
 // Waits until the command has ended. Returns true if it was stopped because the lease was lost;
 // then all processes that it started were stopped too.
-bool attend(Child& child, const Keeper& keeper, Duration grace) {
+bool attend(Child& child, const LeaseRenewer& keeper, Duration grace) {
   while (!child.ended()) {
     child.attend();
     if (keeper.lost()) {
@@ -541,7 +547,7 @@ bool attend(Child& child, const Keeper& keeper, Duration grace) {
 
 // ---- the lock -----------------------------------------------------------------------------------
 
-struct Plan {
+struct LockRunOptions {
   std::vector<std::string> names;  // the names of the locks
   std::vector<std::string> command;
   std::string owner;
@@ -549,11 +555,11 @@ struct Plan {
   Duration lease;
   Duration wait;
   Duration grace;
-  std::unique_ptr<Claim> claim;
+  std::unique_ptr<LockAcquisition> claim;
   [[nodiscard]] lock::OwnerRef who() const { return {.owner = owner}; }
 };
 
-Result<Plan> plan_of(const Session& session) {
+Result<LockRunOptions> plan_of(const Session& session) {
   const Arguments& arguments = session.arguments();
   const std::vector<std::string>& words = arguments.words;
   const size_t names = std::max<size_t>(arguments.split.value_or(1), 1);
@@ -574,24 +580,24 @@ Result<Plan> plan_of(const Session& session) {
   RETURN_IF_ERROR(grace);
   RETURN_IF_ERROR(items);
   const auto named = arguments.value("--owner");
-  Plan plan{{words.begin(), command},
-            {command, words.end()},
-            named.value_or(new_owner()),
-            named.has_value(),
-            *lease,
-            *wait,
-            *grace,
-            nullptr};
-  plan.claim = std::make_unique<Claim>(session, plan.owner, std::move(*items));
+  LockRunOptions plan{{words.begin(), command},
+                      {command, words.end()},
+                      named.value_or(new_owner()),
+                      named.has_value(),
+                      *lease,
+                      *wait,
+                      *grace,
+                      nullptr};
+  plan.claim = std::make_unique<LockAcquisition>(session, plan.owner, std::move(*items));
   return plan;
 }
 
 // Creates or renews the owner of the locks. An owner named with --owner may be in use by another
 // process, so its lease is never shortened.
-Status open_owner(Session& session, Plan& plan) {
+Status open_owner(Session& session, LockRunOptions& plan) {
   Duration lease = plan.lease;
   if (plan.is_named) {
-    const auto there = ask(session, lock::OwnerOf{plan.who()}, {"--domain"});
+    const auto there = ask(session, lock::GetOwner{plan.who()}, {"--domain"});
     if (there.ok()) {
       plan.claim->note_held(*there);
       lease = std::max(lease, there->lease);
@@ -599,14 +605,14 @@ Status open_owner(Session& session, Plan& plan) {
       return there.status();
     }
   }
-  return ask(session, lock::Open{plan.who(), lease}, {"--domain"});
+  return ask(session, lock::OpenOwner{plan.who(), lease}, {"--domain"});
 }
 
 // Releases the locks after the command has ended. If no node can be reached, they stay held until
 // the lease expires. Returns false if a lock was already lost.
-bool give_back(Session& session, const Plan& plan) {
+bool give_back(Session& session, const LockRunOptions& plan) {
   if (!plan.is_named) {
-    const auto closed = ask(session, lock::Close{plan.who()}, {"--domain"});
+    const auto closed = ask(session, lock::CloseOwner{plan.who()}, {"--domain"});
     return !closed.ok() || closed->released >= plan.names.size();
   }
   client::HttpClient http(session.client_options());
@@ -614,18 +620,18 @@ bool give_back(Session& session, const Plan& plan) {
 }
 
 // Abandons the wait for the locks, after a signal or when the cluster could not be reached.
-void give_up(const Session& session, const Plan& plan) {
+void give_up(const Session& session, const LockRunOptions& plan) {
   if (plan.is_named) {
     return plan.claim->withdraw(kReleaseTimeout);
   }
   client::Options options = session.client_options();
   options.timeout = options.try_timeout = std::min(options.timeout, kReleaseTimeout);
   client::HttpClient http(options);
-  (void)client::ask(http, lock::Close{plan.who()}, {}, domain_of(session));
+  (void)client::ask(http, lock::CloseOwner{plan.who()}, {}, domain_of(session));
 }
 
 // Prints who holds each lock, so that the user knows the reason for a possibly long wait.
-void tell_whom_it_waits_for(Session& session, const Plan& plan) {
+void tell_whom_it_waits_for(Session& session, const LockRunOptions& plan) {
   const Arguments& arguments = session.arguments();
   const bool is_exclusive = !arguments.has("--shared") && !arguments.has("--permits");
   for (const std::string& name : plan.names) {
@@ -640,13 +646,13 @@ void tell_whom_it_waits_for(Session& session, const Plan& plan) {
 }
 
 // The result of acquiring the locks. The thread in `keeper` renews the owner's lease from then on.
-struct Taken {
-  std::unique_ptr<Keeper> keeper;
+struct AcquiredLocks {
+  std::unique_ptr<LeaseRenewer> keeper;
   Result<uint64_t> answer;  // the token
 };
 
-Taken acquire_locks(Session& session, const Signals& signals, Plan& plan) {
-  const Interruption interruption(signals, [&] { give_up(session, plan); });
+AcquiredLocks acquire_locks(Session& session, const Signals& signals, LockRunOptions& plan) {
+  const InterruptHandler interruption(signals, [&] { give_up(session, plan); });
   const Clock::time_point since = Clock::now();
   const Status opened = open_owner(session, plan);
   if (!opened.ok()) {
@@ -654,10 +660,11 @@ Taken acquire_locks(Session& session, const Signals& signals, Plan& plan) {
   }
   tell_whom_it_waits_for(session, plan);
   const lock::Renew renew = {plan.who()};
-  auto keeper = std::make_unique<Keeper>(
-      session.client_options(),
-      client::call_of(renew.kVerb, client::Fields(renew), {.idempotent = true}, domain_of(session)),
-      plan.lease, since);
+  auto keeper =
+      std::make_unique<LeaseRenewer>(session.client_options(),
+                                     client::call_of(renew.kVerb, client::RequestFields(renew),
+                                                     {.idempotent = true}, domain_of(session)),
+                                     plan.lease, since);
   Result<uint64_t> answer =
       plan.claim->acquire(plan.wait, [at = keeper.get()] { return at->lost(); });
   return {std::move(keeper), std::move(answer)};
@@ -665,7 +672,7 @@ Taken acquire_locks(Session& session, const Signals& signals, Plan& plan) {
 
 // Warns if this process runs under a parent "quorate lock" that holds the same lock. The two would
 // wait for each other. The cluster cannot detect this deadlock, because they use different owners.
-void warn_of_itself(Session& session, const Plan& plan) {
+void warn_of_itself(Session& session, const LockRunOptions& plan) {
   const char* const name = std::getenv("QUORATE_LOCK_NAME");
   const char* const owner = std::getenv("QUORATE_LOCK_OWNER");
   const bool is_held = name != nullptr && owner != nullptr &&
@@ -678,7 +685,8 @@ void warn_of_itself(Session& session, const Plan& plan) {
 }
 
 // Returns true if the owner still holds every lock named in `plan`.
-Result<bool> are_held(client::HttpClient& http, const Plan& plan, const client::Texts& domain) {
+Result<bool> are_held(client::HttpClient& http, const LockRunOptions& plan,
+                      const client::ExtraFields& domain) {
   for (const std::string& name : plan.names) {
     const auto lock = client::ask(http, lock::Info{.name = name}, {.idempotent = true}, domain);
     if (lock.status().code() == Code::kNotFound) {
@@ -700,7 +708,7 @@ Result<bool> are_held(client::HttpClient& http, const Plan& plan, const client::
 // locks, and is usually the first lock's token too. But an owner given with --owner may already
 // have held the first lock, with an older token. For such an owner, the token is read from the
 // cluster.
-uint64_t token_of(Session& session, const Plan& plan, uint64_t granted) {
+uint64_t token_of(Session& session, const LockRunOptions& plan, uint64_t granted) {
   if (!plan.is_named || plan.names.size() == 1) {
     return granted;
   }
@@ -715,14 +723,14 @@ uint64_t token_of(Session& session, const Plan& plan, uint64_t granted) {
   return own->token.value();
 }
 
-Exit say_that_it_did_not_run(Session& session) {
+ExitCode say_that_it_did_not_run(Session& session) {
   session.io().error("quorate: the lock was lost before the command began; it did not run\n");
-  return static_cast<Exit>(kLost);
+  return static_cast<ExitCode>(kLost);
 }
 
 // REQUIRES: the locks were granted.
-Exit run_command_under(Session& session, const Signals& signals, const Plan& plan,
-                       const Taken& taken) {
+ExitCode run_command_under(Session& session, const Signals& signals, const LockRunOptions& plan,
+                           const AcquiredLocks& taken) {
   const std::string token = std::to_string(token_of(session, plan, *taken.answer));
   setenv("QUORATE_LOCK_TOKEN", token.c_str(), 1);
   setenv("QUORATE_LOCK_NAME", plan.names.front().c_str(), 1);
@@ -740,15 +748,15 @@ Exit run_command_under(Session& session, const Signals& signals, const Plan& pla
   }
   if (attend(child, *taken.keeper, plan.grace)) {
     session.io().error("quorate: the lock was lost; the command was sent SIGTERM\n");
-    return static_cast<Exit>(kLost);
+    return static_cast<ExitCode>(kLost);
   }
-  return static_cast<Exit>(child.code());
+  return static_cast<ExitCode>(child.code());
 }
 
 // Handles a failed acquire. If the request may still be queued, it is cancelled. This matters for
 // an owner given with --owner, which other processes may keep alive: the owner could get the lock
 // after this process has exited, and nobody would release it.
-Exit end_without(Session& session, const Plan& plan, const Taken& taken) {
+ExitCode end_without(Session& session, const LockRunOptions& plan, const AcquiredLocks& taken) {
   const Code code = taken.answer.status().code();
   if (plan.is_named && (code == Code::kUnavailable || code == Code::kUnknownOutcome)) {
     give_up(session, plan);
@@ -761,20 +769,20 @@ Exit end_without(Session& session, const Plan& plan, const Taken& taken) {
 
 }  // namespace
 
-Exit lock_run(Session& session) {
+ExitCode lock_run(Session& session) {
   const Signals signals;  // must block the signals before any other thread starts
-  Result<Plan> plan = plan_of(session);
+  Result<LockRunOptions> plan = plan_of(session);
   if (!plan.ok()) {
     return session.usage_error(plan.status().message());
   }
   warn_of_itself(session, *plan);
-  Taken taken = acquire_locks(session, signals, *plan);
+  AcquiredLocks taken = acquire_locks(session, signals, *plan);
   if (taken.keeper == nullptr) {
     return session.fail(taken.answer.status());
   }
   const bool is_granted = taken.answer.ok();
-  const Exit exit = is_granted ? run_command_under(session, signals, *plan, taken)
-                               : end_without(session, *plan, taken);
+  const ExitCode exit = is_granted ? run_command_under(session, signals, *plan, taken)
+                                   : end_without(session, *plan, taken);
   const bool was_lost = taken.keeper->lost();
   taken.keeper.reset();
   const bool was_there = (!is_granted && plan->is_named) || give_back(session, *plan);

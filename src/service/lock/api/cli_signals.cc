@@ -43,16 +43,16 @@ int Signals::next(siginfo_t& info, const timespec& timeout) const {
   return sigtimedwait(&heard_, &info, &timeout);
 }
 
-Interruption::Interruption(const Signals& signals, std::function<void()> farewell)
+InterruptHandler::InterruptHandler(const Signals& signals, std::function<void()> farewell)
     : farewell_(std::move(farewell)), thread_([this, &signals] { listen(signals); }) {}
 
-Interruption::~Interruption() {
+InterruptHandler::~InterruptHandler() {
   is_over_ = true;
   pthread_kill(thread_.native_handle(), SIGCHLD);
   thread_.join();
 }
 
-void Interruption::listen(const Signals& signals) const {
+void InterruptHandler::listen(const Signals& signals) const {
   while (!is_over_) {
     siginfo_t info;
     const int number = signals.next(info, kLong);

@@ -31,15 +31,15 @@ class Signals {
   sigset_t usual_;
 };
 
-// Interruption: handles signals while the process still waits for the lock. On a signal, a
+// Handles signals while the process still waits for the lock. On a signal, a
 // background thread calls `farewell` to cancel the wait, and then lets the signal end the process.
-class Interruption {
+class InterruptHandler {
  public:
-  Interruption(const Signals& signals, std::function<void()> farewell);
+  InterruptHandler(const Signals& signals, std::function<void()> farewell);
   // If a signal has arrived, the destructor does not return, because the process is ending.
-  ~Interruption();
-  Interruption(const Interruption&) = delete;
-  Interruption& operator=(const Interruption&) = delete;
+  ~InterruptHandler();
+  InterruptHandler(const InterruptHandler&) = delete;
+  InterruptHandler& operator=(const InterruptHandler&) = delete;
 
  private:
   void listen(const Signals& signals) const;

@@ -10,11 +10,11 @@ namespace quorate::service {
 
 ServiceInfo describe_lock() {
   ServiceInfo info = describe<lock::State>();
-  info.live = [](const Hosted& machine, Stamp now) -> LiveView {
+  info.live = [](const AnyMachine& machine, Stamp now) -> LiveView {
     const lock::Usage usage = stats_of<lock::State>(machine, now);
     return {{{"held", usage.locks}, {"waiting", usage.waits}}, usage.deadlocks_resolved};
   };
-  info.incidents = [](const Hosted& machine, Stamp now) -> std::vector<Incident> {
+  info.incidents = [](const AnyMachine& machine, Stamp now) -> std::vector<IncidentCount> {
     const std::string& cycle = typed<lock::State>(&machine)->last_deadlock();
     return {{.count = stats_of<lock::State>(machine, now).deadlocks_resolved,
              .detail = cycle.empty() ? "One waiter was refused" : cycle}};

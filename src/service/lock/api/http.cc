@@ -44,7 +44,7 @@ Status run_verb(LockContext& context, const V& verb, const Request& request,
 // Acquires a single lock. The fields of the lock (name, mode, permits) are at the top level of the
 // request instead of in a "locks" array.
 Status acquire_one(LockContext& context, const Request& request, const Responder& responder) {
-  JsonSource source(request, JsonSource::In::kBody);
+  JsonSource source(request, JsonSource::FieldLocation::kBody);
   verb::FieldInput input(source);
   lock::Acquire acquire;
   Item::Input item;
@@ -61,7 +61,7 @@ Status acquire_one(LockContext& context, const Request& request, const Responder
 constexpr verb::Rule kTimeoutOld = {.preset = 10'000};
 
 Status lock_old(LockContext& context, const Request& request, const Responder& responder) {
-  JsonSource source(request, JsonSource::In::kBody);
+  JsonSource source(request, JsonSource::FieldLocation::kBody);
   verb::FieldInput input(source);
   lock::Acquire acquire;
   Item::Input item;
@@ -77,7 +77,7 @@ Status lock_old(LockContext& context, const Request& request, const Responder& r
 }
 
 Status unlock_old(LockContext& context, const Request& request, const Responder& responder) {
-  JsonSource source(request, JsonSource::In::kBody);
+  JsonSource source(request, JsonSource::FieldLocation::kBody);
   verb::FieldInput input(source);
   lock::Release release;
   input("domain", release.who.domain, lock::kDomain);
@@ -94,24 +94,25 @@ Status watch(LockContext& context, const Request& request, const Responder& resp
 
 // ---- the route table ----------------------------------------------------------------------------
 
-constexpr Parameter kName = {"name", In::kPath, "string",
+constexpr Parameter kName = {"name", ParameterIn::kPath, "string",
                              "Any bytes, percent-encoded; slashes need no encoding."};
-constexpr Parameter kDomain = {"domain", In::kQuery, "integer", lock::kDomain.text};
+constexpr Parameter kDomain = {"domain", ParameterIn::kQuery, "integer", lock::kDomain.text};
 
 constexpr Parameter kOfLock[] = {kName, kDomain, kKeyParameter, kTimeoutParameter};
 constexpr Parameter kOfOld[] = {kDomain, kKeyParameter, kTimeoutParameter};
 constexpr Parameter kOfWatch[] = {
-    {"name", In::kQuery, "string", "Watches one lock, with its holders and waiters."},
-    {"prefix", In::kQuery, "string", "Watches all locks whose names begin with this prefix."},
-    {"format", In::kQuery, "string",
+    {"name", ParameterIn::kQuery, "string", "Watches one lock, with its holders and waiters."},
+    {"prefix", ParameterIn::kQuery, "string",
+     "Watches all locks whose names begin with this prefix."},
+    {"format", ParameterIn::kQuery, "string",
      "'lines' for JSON lines (default), or 'events' for server-sent events."},
     kDomain,
-    {"Accept", In::kHeader, "string", "text/event-stream is the same as format=events."}};
+    {"Accept", ParameterIn::kHeader, "string", "text/event-stream is the same as format=events."}};
 
 constexpr std::string_view kGranted =
     R"({"granted":true,"token":17,"lease_end_ms":1700000033750,"lease_left_ms":33750})";
 
-constexpr RouteRow<LockContext> kRows[] = {
+constexpr RouteDefinition<LockContext> kRows[] = {
     {waiting(
          {Method::kPost, "/v1/locks/{name...}/acquire", lock::State::kName.text,
           "Take a lock. `mode` is exclusive (default), shared, or permits. Use permits for a "
@@ -120,16 +121,16 @@ constexpr RouteRow<LockContext> kRows[] = {
           "to that long for the lock, and then fails with timeout. A wait that would cause a "
           "deadlock fails with deadlock and details.cycle. An unknown owner is created, and exists "
           "until it releases its last lock. Closing the connection cancels the wait.",
-          kOfLock, Body::kJson,
+          kOfLock, BodyKind::kJson,
           R"({"owner":"worker-7","mode":"exclusive","wait":"5s","lease":"30s"})", kGranted,
-          Access::kKnown, R"({"permits":2,"limit":10,"background":false,"ticket":18})"}),
+          RouteAccess::kKnown, R"({"permits":2,"limit":10,"background":false,"ticket":18})"}),
      acquire_one},
     {streaming({Method::kGet, "/v1/locks:watch", lock::State::kName.text,
                 "Streams the state of one lock, or of all locks with a prefix, as JSON lines or "
                 "server-sent events. A `lock` event has the new state of a lock that is in use. A "
                 "`free` event names a lock that is no longer in use. The `ready` event follows the "
                 "initial states. A state that lasts only briefly may be skipped.",
-                kOfWatch, Body::kNone, "",
+                kOfWatch, BodyKind::kNone, "",
                 R"({"type":"lock","name":"a","mode":"exclusive","holders":1,"waiters":0,)"
                 R"("owner":"worker-7","token":17})"}),
      watch},
@@ -137,20 +138,20 @@ constexpr RouteRow<LockContext> kRows[] = {
               "Compatibility route: acquire the lock `resource` for the owner `client_id`, waiting "
               "up to `timeout` (default: 10s). The default lease is 30s. mode is exclusive "
               "(default) or shared.",
-              kOfOld, Body::kJson,
+              kOfOld, BodyKind::kJson,
               R"({"resource":"a","client_id":"worker-7","mode":"exclusive","timeout":5})", kGranted,
-              Access::kKnown, R"({"lease":"30s"})"}),
+              RouteAccess::kKnown, R"({"lease":"30s"})"}),
      lock_old},
     {{Method::kPost, "/unlock", lock::State::kName.text,
-      "Compatibility route: release a lock that was taken with /lock.", kOfOld, Body::kJson,
-      R"({"resource":"a","client_id":"worker-7"})", R"({"left":0})", Access::kKnown,
+      "Compatibility route: release a lock that was taken with /lock.", kOfOld, BodyKind::kJson,
+      R"({"resource":"a","client_id":"worker-7"})", R"({"left":0})", RouteAccess::kKnown,
       R"({"token":17})"},
      unlock_old},
 };
 
 }  // namespace
 
-void bind_lock(const ServiceParts& parts, Router& router) {
+void bind_lock(const ServiceDependencies& parts, Router& router) {
   lock::Api& api = verb::api_of<lock::State>(parts.services);
   add_routes(kRows,
              std::make_shared<LockContext>(

@@ -117,8 +117,8 @@ TEST_F(LocksOverHttp, a_background_wait_that_ends_in_a_deadlock_reports_the_cycl
   using namespace service::lock;
   post("/v1/locks/x/acquire", R"({"owner":"a"})");
   post("/v1/locks/x/acquire", R"({"owner":"b","wait":"5s","background":true})");
-  api_.call(Resolve{{DomainId(), "b"}, Ticket(3), "b waits for a"}, {},
-            [](const Result<Cancelled>&, const state::Origin&) {});
+  api_.call(ResolveDeadlock{{DomainId(), "b"}, Ticket(3), "b waits for a"}, {},
+            [](const Result<CancelResult>&, const state::AnswerOrigin&) {});
   EXPECT_TRUE(has(say(Method::kGet, "/v1/lock-owners/b/wait"),
                   R"({"state":"deadlock","ticket":3,"cycle":"b waits for a",)"));
 }
@@ -279,7 +279,7 @@ TEST_F(LocksOverHttp, permissions_are_checked_for_each_lock_name) {
       "ada", std::vector<Caller::Grant>{{static_cast<uint8_t>(state::ServiceId::kLock), false, 0,
                                          "a/", rights::kRead | rights::kWrite}});
   const auto as_ada = [&](Method method, std::string target, std::string body) {
-    auto exchange = std::make_shared<CaughtExchange>();
+    auto exchange = std::make_shared<RecordingExchange>();
     exchange->the_request.method = method;
     exchange->target = std::move(target);
     exchange->body = std::move(body);

@@ -32,11 +32,11 @@ class LockGroup final : public state::NotifyingProposer {
       done(weather, {}, {});
       return;
     }
-    const state::Machines::Said said = machines_.apply(command, now);
+    const state::Machines::ApplyResult said = machines_.apply(command, now);
     done(said.status, said.answer, {command.group, machines_.index(), {}, NodeId(7)});
   }
   void query(const state::Query& query, state::Done done) override {
-    const state::Machines::Said said = machines_.query(query, now);
+    const state::Machines::ApplyResult said = machines_.query(query, now);
     done(weather.ok() ? said.status : weather, said.answer,
          {query.group, machines_.index(), {}, NodeId(7)});
   }
@@ -75,7 +75,7 @@ class LockGroup final : public state::NotifyingProposer {
  private:
   static constexpr GroupId kGroup{1};
 
-  struct Heard final : state::Heard {
+  struct FakeHeartbeats final : state::HeartbeatView {
     [[nodiscard]] Duration silence_of(state::ServiceId, std::string_view subject) const override {
       const auto found = at.find(std::string(subject));
       if (found == at.end()) {
@@ -93,7 +93,7 @@ class LockGroup final : public state::NotifyingProposer {
     return registry;
   }
 
-  Heard heard_;
+  FakeHeartbeats heard_;
   state::Machines machines_;
 };
 
@@ -117,19 +117,20 @@ class LocksOverHttp : public ::testing::Test {
     clock_.monotonic = clock_.monotonic + Duration::millis(10);
     timer_.fire();
   }
-  [[nodiscard]] std::shared_ptr<CaughtExchange> begin_watch(std::string target,
-                                                            TestHeaders headers = {}) {
+  [[nodiscard]] std::shared_ptr<RecordingExchange> begin_watch(std::string target,
+                                                               TestHeaders headers = {}) {
     auto watch = begin(router_, Method::kGet, std::move(target), "", std::move(headers));
     timer_.fire();
     return watch;
   }
-  [[nodiscard]] std::shared_ptr<CaughtExchange> begin_post(std::string target, std::string body) {
+  [[nodiscard]] std::shared_ptr<RecordingExchange> begin_post(std::string target,
+                                                              std::string body) {
     return begin(router_, Method::kPost, std::move(target), std::move(body));
   }
 
   LockGroup group_;
-  listener::StampClock clock_{group_.now};
-  listener::HandTimer timer_;
+  listener::FakeClock clock_{group_.now};
+  listener::ManualTimer timer_;
   service::lock::Api api_{group_};
   verb::AnyApi any_{api_};
   Router router_;

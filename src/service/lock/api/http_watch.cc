@@ -50,7 +50,7 @@ class LockStream final : public EventStream<verb::WatchClient> {
 // sends those that have changed since the last scan.
 class LockWatches::LockWatch final : public verb::Watch {
  public:
-  struct Scope {
+  struct WatchScope {
     lock::DomainId domain;
     std::string name;  // the name of the lock if `is_one`, otherwise a name prefix
     bool is_one = false;
@@ -63,7 +63,7 @@ class LockWatches::LockWatch final : public verb::Watch {
     }
   };
 
-  LockWatch(LockWatches& owner, Scope scope, const std::shared_ptr<LockStream>& stream)
+  LockWatch(LockWatches& owner, WatchScope scope, const std::shared_ptr<LockStream>& stream)
       : Watch({owner.api_.group_of(scope.domain)}, stream),
         owner_(owner),
         memory_(owner.memory_),
@@ -107,7 +107,7 @@ class LockWatches::LockWatch final : public verb::Watch {
     is_asking_ = true;
     owner_.api_.call(query, {.mode = kHere},
                      [this, weak = weak_from_this()](const Result<typename V::Answer>& answer,
-                                                     const state::Origin&) {
+                                                     const state::AnswerOrigin&) {
                        const std::shared_ptr<verb::Watch> held = weak.lock();
                        if (held == nullptr || !owner_.loop_.may_send(*this)) {
                          return;
@@ -170,7 +170,7 @@ class LockWatches::LockWatch final : public verb::Watch {
     auto known = known_.find(name);
     const bool is_new = known == known_.end();
     if (is_new) {
-      known = known_.emplace(name, Known()).first;
+      known = known_.emplace(name, LastSeenLock()).first;
       known_bytes_ += name.size() + kKnownBytes;
     }
     known->second.last_scan = scan_number_;
@@ -223,16 +223,16 @@ class LockWatches::LockWatch final : public verb::Watch {
     stream_.send(type, body);
   }
 
-  struct Known {
+  struct LastSeenLock {
     uint64_t digest = 0;     // hash of the state that was last sent for this lock
     uint64_t last_scan = 0;  // the last scan that found the lock
   };
 
   LockWatches& owner_;
-  listener::ByteShare memory_;  // accounts for the memory of known_
-  const Scope scope_;
-  LockStream& stream_;                               // the base class owns it
-  std::map<std::string, Known, std::less<>> known_;  // by the name of a lock
+  listener::ByteReservation memory_;  // accounts for the memory of known_
+  const WatchScope scope_;
+  LockStream& stream_;                                      // the base class owns it
+  std::map<std::string, LastSeenLock, std::less<>> known_;  // by the name of a lock
   size_t known_bytes_ = 0;
   uint64_t scan_number_ = 0;            // number of the current or last scan
   std::optional<Index> scanned_index_;  // applied index of the local replica when the scan began
@@ -250,11 +250,11 @@ LockWatches::LockWatches(lock::Api& api, const env::Clock& clock, env::Timer& ti
       clock_(clock),
       memory_(std::make_shared<listener::ByteBudget>(bytes_max)),
       loop_(api.proposer(), state::ServiceId::kLock, kWatchHeartbeatInterval),
-      timer_(loop_, clock, timer, listener::WaitTimer::Pace::kYielding) {}
+      timer_(loop_, clock, timer, listener::WaitTimer::PollMode::kYielding) {}
 
 Status LockWatches::watch(const Request& request, const Responder& responder) {
   lock::DomainId domain;
-  JsonSource source(request, JsonSource::In::kQuery);
+  JsonSource source(request, JsonSource::FieldLocation::kQuery);
   verb::FieldInput input(source);
   input("domain", domain, lock::kDomain);
   RETURN_IF_ERROR(source.finish());
@@ -265,8 +265,8 @@ Status LockWatches::watch(const Request& request, const Responder& responder) {
   if (name && prefix) {
     return Status(Code::kInvalidArgument, "give 'name' or 'prefix', not both");
   }
-  LockWatch::Scope scope = {domain, std::string(name ? *name : prefix.value_or("")),
-                            name.has_value()};
+  LockWatch::WatchScope scope = {domain, std::string(name ? *name : prefix.value_or("")),
+                                 name.has_value()};
   RETURN_IF_ERROR(verb::check(scope.query()));
   RETURN_IF_ERROR(verb::permit(request.caller.get(), state::ServiceId::kLock, scope.query()));
   RETURN_IF_ERROR(loop_.admit());

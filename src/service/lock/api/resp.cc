@@ -132,7 +132,7 @@ void write_owner(const lock::OwnerDetails& details, Reply& reply) {
   reply.field("held_count", details.held_count);
   reply.bulk("held");
   reply.array(details.held.size());
-  for (const lock::Held& held : details.held) {
+  for (const lock::HeldLock& held : details.held) {
     reply.map(4);
     reply.field("name", held.name);
     reply.field("mode", lock::name_of(held.mode));
@@ -155,24 +155,24 @@ bool is_busy(const Status& status) {
 // Sends an Acquire or an Upgrade. Like any blocking command, it blocks the connection while it
 // waits. If the client disconnects, the wait is cancelled.
 template <class V>
-void take_lock(const Place& place, const V& verb) {
+void take_lock(const ReplyTarget& place, const V& verb) {
   lock::Api& locks = place.client().context().of<lock::State>();
   const auto ended = std::make_shared<bool>(false);
-  const uint64_t wait =
-      locks.call(verb, call_options(place.client()),
-                 [place, ended](const Result<lock::Acquired>& acquired, const state::Origin&) {
-                   *ended = true;
-                   place.end_wait();
-                   place.finish([&](Reply& reply) {
-                     if (acquired.ok()) {
-                       reply.integer(static_cast<int64_t>(acquired->token.value()));
-                     } else if (is_busy(acquired.status())) {
-                       reply.null();
-                     } else {
-                       write_failure(acquired.status(), reply);
-                     }
-                   });
-                 });
+  const uint64_t wait = locks.call(
+      verb, call_options(place.client()),
+      [place, ended](const Result<lock::AcquireResult>& acquired, const state::AnswerOrigin&) {
+        *ended = true;
+        place.end_wait();
+        place.finish([&](Reply& reply) {
+          if (acquired.ok()) {
+            reply.integer(static_cast<int64_t>(acquired->token.value()));
+          } else if (is_busy(acquired.status())) {
+            reply.null();
+          } else {
+            write_failure(acquired.status(), reply);
+          }
+        });
+      });
   if (!*ended) {
     place.client().begin_wait([&locks, wait, place] {
       locks.give_up(wait);
@@ -184,7 +184,7 @@ void take_lock(const Place& place, const V& verb) {
 // Parses the options after the fixed arguments. If they are invalid, sends an error to the client
 // and returns false.
 template <class Options>
-bool reads(const Place& place, Arguments arguments, Options& options) {
+bool reads(const ReplyTarget& place, Arguments arguments, Options& options) {
   const Status status = read_words(arguments, options);
   if (!status.ok()) {
     place.fail(status);
@@ -194,12 +194,13 @@ bool reads(const Place& place, Arguments arguments, Options& options) {
 
 // Calls the lock service, and lets `write_reply` turn the result into the Redis reply.
 template <class V, class Write>
-void ask(const Place& place, const V& verb, Write write_reply) {
+void ask(const ReplyTarget& place, const V& verb, Write write_reply) {
   constexpr bool kIsQuery = lock::Api::kIsQuery<V>;
   place.client().context().of<lock::State>().call(
       verb, call_options(place.client()),
-      [place, write_reply](const Result<typename V::Answer>& answer, const state::Origin& origin) {
-        place.report_if_timed_out(answer, origin, Subject::kService);
+      [place, write_reply](const Result<typename V::Answer>& answer,
+                           const state::AnswerOrigin& origin) {
+        place.report_if_timed_out(answer, origin, RequestKind::kService);
         if (answer.ok()) {
           place.finish([&](Reply& reply) { write_reply(*answer, reply); });
         } else if (kIsQuery && answer.status().code() == Code::kNotFound) {
@@ -213,8 +214,8 @@ void ask(const Place& place, const V& verb, Write write_reply) {
 // ---- command handlers ---------------------------------------------------------------------------
 
 // LOCK.ACQUIRE name mode owner [options]
-void start_acquire(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_acquire(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   lock::Acquire::Item item{.name = arguments[1]};
   AcquireOptions options;
   if (!read_mode(arguments[2], item.mode)) {
@@ -238,8 +239,8 @@ void start_acquire(Client& client, Arguments arguments, Ticket ticket) {
 
 // LOCK.ACQUIREMANY owner count name mode [name mode ...] [options]
 // Each mode is "SHARED", "EXCLUSIVE" or "PERMITS [COUNT n] LIMIT n".
-void start_acquire_many(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_acquire_many(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   uint64_t count = 0;
   if (!read_whole(arguments[2], count) || count == 0 || count > limits::kLockItemsMax) {
     return place.fail("ERR the number of locks must be between 1 and 64");
@@ -262,56 +263,56 @@ void start_acquire_many(Client& client, Arguments arguments, Ticket ticket) {
 }
 
 // LOCK.UPGRADE name owner [WAIT ms]
-void start_upgrade(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_upgrade(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   LockOptions options;
   if (reads(place, arguments.subspan(3), options)) {
     take_lock(place, lock::Upgrade{{options.domain, arguments[2]}, arguments[1], options.wait});
   }
 }
 
-void start_downgrade(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_downgrade(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   DomainOption options;
   if (reads(place, arguments.subspan(3), options)) {
     ask(place, lock::Downgrade{{options.domain, arguments[2]}, arguments[1]},
-        [](const lock::Acquired& acquired, Reply& reply) {
+        [](const lock::AcquireResult& acquired, Reply& reply) {
           reply.integer(static_cast<int64_t>(acquired.token.value()));
         });
   }
 }
 
 // LOCK.RELEASE name owner [COUNT n] [TOKEN n]
-void start_release(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_release(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   ReleaseOptions options;
   if (reads(place, arguments.subspan(3), options)) {
     ask(place,
         lock::Release{{options.domain, arguments[2]}, arguments[1], options.count, options.token},
-        [](const lock::Released& released, Reply& reply) {
+        [](const lock::ReleaseResult& released, Reply& reply) {
           reply.integer(static_cast<int64_t>(released.left));
         });
   }
 }
 
-void write_owned(const lock::Owned& owned, const Place& place, Reply& reply) {
+void write_owned(const lock::OwnerLease& owned, const ReplyTarget& place, Reply& reply) {
   const Stamp now = place.client().context().clock.wall();
   reply.integer(owned.lease_end > now ? (owned.lease_end - now).millis() : 0);
 }
 
 // LOCK.OPEN owner [LEASE ms]
-void start_open(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
-  lock::Open open;
+void start_open(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
+  lock::OpenOwner open;
   if (reads(place, arguments.subspan(1), open)) {
     ask(place, open,
-        [place](const lock::Owned& owned, Reply& reply) { write_owned(owned, place, reply); });
+        [place](const lock::OwnerLease& owned, Reply& reply) { write_owned(owned, place, reply); });
   }
 }
 
 // LOCK.RENEW owner [WITHBROKEN]. With the option, the reply also says how many of the owner's locks
 // were force-released.
-struct RenewWords {
+struct RenewArguments {
   lock::OwnerRef who = {};
   bool with_broken = false;
   static void fields(auto& self, auto& io) {
@@ -319,14 +320,14 @@ struct RenewWords {
     io("withbroken", self.with_broken);
   }
 };
-void start_renew(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
-  RenewWords words;
+void start_renew(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
+  RenewArguments words;
   if (!reads(place, arguments.subspan(1), words)) {
     return;
   }
   ask(place, lock::Renew{words.who},
-      [place, with_broken = words.with_broken](const lock::Owned& owned, Reply& reply) {
+      [place, with_broken = words.with_broken](const lock::OwnerLease& owned, Reply& reply) {
         if (with_broken) {
           reply.array(2);
         }
@@ -338,22 +339,22 @@ void start_renew(Client& client, Arguments arguments, Ticket ticket) {
 }
 
 // LOCK.BREAK name [owner]
-void start_break(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_break(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   const bool has_owner = arguments.size() % 2 == 1;
   DomainOption options;
   if (reads(place, arguments.subspan(has_owner ? 3 : 2), options)) {
     ask(place,
         lock::Break{options.domain, arguments[1], has_owner ? arguments[2] : std::string_view()},
-        [](const lock::Broken& broken, Reply& reply) {
+        [](const lock::BreakResult& broken, Reply& reply) {
           reply.integer(static_cast<int64_t>(broken.count));
         });
   }
 }
 
-void start_owner(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
-  lock::OwnerOf owner;
+void start_owner(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
+  lock::GetOwner owner;
   if (reads(place, arguments.subspan(1), owner)) {
     ask(place, owner, write_owner);
   }
@@ -377,8 +378,8 @@ std::string identity_of(state::Proposer& proposer) {
 // does. The lock sessions of the C++ client use it. The call fails unless `cluster` is the id of
 // this cluster, so that a session cannot continue on a different cluster by mistake. The value
 // "any" matches every cluster.
-void start_call(Client& client, Arguments arguments, Ticket ticket) {
-  const Place place = place_of(client, ticket);
+void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
+  const ReplyTarget place = place_of(client, ticket);
   lock::Api& locks = client.context().of<lock::State>();
   const verb::AnyApi api(locks);
   const auto verb = std::ranges::find_if(api.verbs(), [&](const verb::VerbInfo& each) {
@@ -401,10 +402,10 @@ void start_call(Client& client, Arguments arguments, Ticket ticket) {
   http::Request request;
   request.query.emplace_back("domain", arguments[3]);
   request.body = arguments[4];
-  http::JsonSource source(request, http::JsonSource::In::kBody);
+  http::JsonSource source(request, http::JsonSource::FieldLocation::kBody);
   const auto ended = std::make_shared<bool>(false);
   const auto done = [place, ended, own = std::move(own)](const Result<verb::Printable>& answer,
-                                                         const state::Origin&) {
+                                                         const state::AnswerOrigin&) {
     *ended = true;
     place.end_wait();
     place.finish([&](Reply& reply) {
@@ -431,7 +432,7 @@ constexpr uint32_t kBeat = kWrite | kNoScript | kNoMulti;
 constexpr uint32_t kChange = kBeat | kOnceToo;
 constexpr uint32_t kReadFlags = kReadOnly | kNoScript | kNoMulti;
 
-constexpr Row kLockCommands[] = {
+constexpr CommandSpec kLockCommands[] = {
     {"lock.acquire", -4, kChange, 1, 1, 1, kGroup, kSince,
      "Acquires a lock for an owner. The mode is SHARED, EXCLUSIVE or PERMITS. PERMITS acquires "
      "COUNT permits of a semaphore that has LIMIT permits in total. LEASE sets the owner's lease. "
@@ -469,6 +470,6 @@ constexpr Row kLockCommands[] = {
 
 }  // namespace
 
-std::span<const Row> lock_rows() { return kLockCommands; }
+std::span<const CommandSpec> lock_rows() { return kLockCommands; }
 
 }  // namespace quorate::resp

@@ -104,7 +104,7 @@ std::span<const Command> queue_commands() {
   return kAll;
 }
 
-Exit queue_main(const std::vector<std::string>& words, Io& io) {
+ExitCode queue_main(const std::vector<std::string>& words, Io& io) {
   return run_command("queue", kIntro, queue_commands(), words, io);
 }
 
@@ -119,7 +119,7 @@ constexpr size_t kLinesAtOnce = 1'000;
 constexpr size_t kLineBytesAtOnce = limits::kRequestBytesMax / 4;
 
 // Sends each line of standard input as one message. --key, --delay and --ttl apply to all of them.
-Exit produce_lines(Session& session) {
+ExitCode produce_lines(Session& session) {
   const Arguments& arguments = session.arguments();
   const std::string key = arguments.value("--key").value_or("");
   const Result<Duration> delay = parse_span(arguments.value("--delay").value_or("0"), "--delay");
@@ -150,12 +150,12 @@ Exit produce_lines(Session& session) {
     }
   }
   session.print("sent " + std::to_string(sent) + "\n");
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 }  // namespace
 
-Exit queue_produce(Session& session) {
+ExitCode queue_produce(Session& session) {
   const Arguments& arguments = session.arguments();
   if (arguments.has("--lines")) {
     const bool has_more = arguments.words.size() > 1 || arguments.has("--file") ||
@@ -173,14 +173,14 @@ Exit queue_produce(Session& session) {
   }
   // This route takes the message as the raw HTTP body, and the message's options in the query
   // string.
-  Target target =
+  UrlBuilder target =
       target_of(session, "/v1/queues/" + percent_encode(arguments.words[0]) + "/messages");
   for (const std::string_view flag : {"--key", "--priority", "--delay", "--ttl", "--id"}) {
     target.pass(arguments, flag, flag.substr(2));
   }
-  const auto answer = client::received<queue::Produced::Shown>(client::body_of(
+  const auto answer = client::received<queue::ProduceResult::Shown>(client::body_of(
       session.write({.method = "POST", .target = target.text(), .body = std::move(*body)})));
-  return show(session, answer, [](const queue::Produced::Shown& sent) {
+  return show(session, answer, [](const queue::ProduceResult::Shown& sent) {
     std::string id;
     if (!sent.ids.empty()) {
       id = std::to_string(sent.ids.front().value());
@@ -191,7 +191,7 @@ Exit queue_produce(Session& session) {
 
 // Receives messages and prints them. If a response is lost, its messages stay in flight, so the
 // retry gets others. They are delivered again when their lease expires.
-Exit queue_consume(Session& session) {
+ExitCode queue_consume(Session& session) {
   const Arguments& arguments = session.arguments();
   const Result<uint64_t> limit = parse_whole(arguments.value("--limit").value_or("1"), "--limit");
   if (!limit.ok()) {
@@ -209,7 +209,7 @@ Exit queue_consume(Session& session) {
     return session.fail(answer.status());
   }
   queue::Ack ack = {arguments.words[0]};
-  for (const queue::Delivered::Delivery& message : answer->messages) {
+  for (const queue::ConsumeResult::Delivery& message : answer->messages) {
     ack.receipts.push_back(message.receipt);
     if (!session.json()) {
       session.print((arguments.has("--ack") ? "" : text_of(message.receipt) + "\t") +
@@ -221,19 +221,19 @@ Exit queue_consume(Session& session) {
   }
   if (ack.receipts.empty()) {
     session.io().error("quorate: there is no message\n");
-    return Exit::kRefused;
+    return ExitCode::kRefused;
   }
   if (arguments.has("--ack")) {
     const Status acked = ask(session, ack, {"--fence", "--fence-domain"});
     if (!acked.ok()) {
       return session.fail(acked);
     }
-    return Exit::kDone;
+    return ExitCode::kDone;
   }
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
-Exit queue_peek(Session& session) {
+ExitCode queue_peek(Session& session) {
   const queue::Peek peek = {session.arguments().words[0]};
   const auto answer = ask(session, peek, {"--limit", "--after", "--dead"});
   return show(session, answer, [](const queue::MessagePage& page) {
@@ -281,7 +281,7 @@ std::vector<std::string> with_counts(std::vector<std::string> row, const queue::
   return row;
 }
 
-std::string describe(const std::string& name, const Received<queue::QueueDetails>& queue) {
+std::string describe(const std::string& name, const DecodedResponse<queue::QueueDetails>& queue) {
   using std::to_string;
   const queue::Counts& counts = queue.counts;
   std::string text = shown(name) + ": " + to_string(counts.waiting) + " waiting, " +
@@ -306,7 +306,7 @@ std::string describe(const std::string& name, const Received<queue::QueueDetails
 }  // namespace
 
 // Lists the queues, and fetches page after page until the list is complete.
-Exit queue_list(Session& session) {
+ExitCode queue_list(Session& session) {
   std::string prefix;
   if (!session.arguments().words.empty()) {
     prefix = session.arguments().words[0];
@@ -329,15 +329,15 @@ Exit queue_list(Session& session) {
   if (!session.json()) {
     session.print(table(rows, 1));
   }
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
-Exit queue_partitions(Session& session) {
+ExitCode queue_partitions(Session& session) {
   const auto answer = ask(session, queue::Partitions{session.arguments().words[0]});
-  return show(session, answer, [](const queue::Places& places) {
+  return show(session, answer, [](const queue::PartitionList& places) {
     std::vector<std::vector<std::string>> rows = {
         {"PARTITION", "GROUP", "LEADER", "WAITING", "DELAYED", "IN FLIGHT", "DEAD", "BYTES"}};
-    for (const queue::Places::Place& each : places.partitions) {
+    for (const queue::PartitionList::PartitionInfo& each : places.partitions) {
       rows.push_back(
           with_counts({std::to_string(each.partition), std::to_string(each.group.value()),
                        std::to_string(each.node.value())},
@@ -347,7 +347,7 @@ Exit queue_partitions(Session& session) {
   });
 }
 
-Exit queue_info(Session& session) {
+ExitCode queue_info(Session& session) {
   const std::string& name = session.arguments().words[0];
   return show(session, ask(session, queue::Info{name}),
               [&name](const auto& queue) { return describe(name, queue); });

@@ -7,8 +7,8 @@
 namespace quorate::service {
 namespace {
 
-std::vector<Incident> queues_with_dead(const Hosted& machine, Stamp now) {
-  std::vector<Incident> incidents;
+std::vector<IncidentCount> queues_with_dead(const AnyMachine& machine, Stamp now) {
+  std::vector<IncidentCount> incidents;
   std::string after;
   for (bool more = true; more;) {
     const queue::Answer answer =
@@ -29,7 +29,7 @@ std::vector<Incident> queues_with_dead(const Hosted& machine, Stamp now) {
 
 ServiceInfo describe_queue() {
   ServiceInfo info = describe<queue::State>();
-  info.live = [](const Hosted& machine, Stamp now) -> LiveView {
+  info.live = [](const AnyMachine& machine, Stamp now) -> LiveView {
     const queue::Usage usage = stats_of<queue::State>(machine, now);
     return {{{"queues", usage.queues},
              {"ready", usage.counts.waiting},

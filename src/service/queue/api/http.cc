@@ -12,7 +12,7 @@
 namespace quorate::http {
 
 namespace queue = service::queue;
-using state::Origin;
+using state::AnswerOrigin;
 
 namespace {
 
@@ -28,7 +28,7 @@ Status send(RouteContext& context, const Request& request, const Responder& resp
   const Result<verb::Fence> fence = read_fence(request);
   RETURN_IF_ERROR(call);
   RETURN_IF_ERROR(fence);
-  JsonSource source(request, JsonSource::In::kQuery);
+  JsonSource source(request, JsonSource::FieldLocation::kQuery);
   verb::FieldInput input(source);
   queue::Produce::Message message;
   queue::Produce::Message::fields(message, input);
@@ -37,13 +37,13 @@ Status send(RouteContext& context, const Request& request, const Responder& resp
   context.api.call(
       queue::Produce{request.parameter("queue"), {message}},
       {.timeout = call->timeout, .caller = call->caller, .key = call->key, .fence = *fence},
-      sender_of<queue::Produced>(responder, context.clock));
+      sender_of<queue::ProduceResult>(responder, context.clock));
   return Status::success();
 }
 
 // Acknowledges the message and only then sends it to the client. The legacy route has no separate
 // ack, so delivery is at most once.
-void ack_and_respond(RouteContext& context, const queue::Delivered& delivered,
+void ack_and_respond(RouteContext& context, const queue::ConsumeResult& delivered,
                      const Responder& responder) {
   Response response;
   JsonWriter json(response.body);
@@ -55,7 +55,7 @@ void ack_and_respond(RouteContext& context, const queue::Delivered& delivered,
     return;
   }
   const queue::MessageView& message = delivered.messages.front();
-  queue::Delivered::Delivery shown = delivered.delivery_of(message);
+  queue::ConsumeResult::Delivery shown = delivered.delivery_of(message);
   shown.receipt = {};  // the message is acknowledged here, so omit the receipt
   JsonSink sink(json, context.clock.wall());
   json.begin_object();
@@ -64,7 +64,7 @@ void ack_and_respond(RouteContext& context, const queue::Delivered& delivered,
   response.body += '\n';
   context.api.call(
       queue::Ack{responder.request().parameter("queue"), {delivered.receipt_of(message)}}, {},
-      [responder, response](const Result<queue::Settled>& acked, const Origin& where) {
+      [responder, response](const Result<queue::SettleResult>& acked, const AnswerOrigin& where) {
         if (acked.ok()) {
           responder.send(response);
         } else {
@@ -80,70 +80,72 @@ Status consume_old(RouteContext& context, const Request& request, const Responde
   RETURN_IF_ERROR(call);
   RETURN_IF_ERROR(wait);
   const Instant until = *wait == Duration() ? Instant() : context.clock.now() + *wait;
-  const uint64_t waiting = context.api.call(
-      queue::Consume{.queue = request.parameter("queue")},
-      {.timeout = call->timeout, .caller = call->caller, .until = until},
-      [&context, responder](const Result<queue::Delivered>& answer, const Origin& origin) {
-        if (answer.ok()) {
-          ack_and_respond(context, *answer, responder);
-        } else {
-          fail_from(responder, answer.status(), origin);
-        }
-      });
+  const uint64_t waiting =
+      context.api.call(queue::Consume{.queue = request.parameter("queue")},
+                       {.timeout = call->timeout, .caller = call->caller, .until = until},
+                       [&context, responder](const Result<queue::ConsumeResult>& answer,
+                                             const AnswerOrigin& origin) {
+                         if (answer.ok()) {
+                           ack_and_respond(context, *answer, responder);
+                         } else {
+                           fail_from(responder, answer.status(), origin);
+                         }
+                       });
   if (until != Instant()) {
     give_up_if_gone(context.any, waiting, responder);
   }
   return Status::success();
 }
 
-constexpr Parameter kName = {"queue", In::kPath, "string", "Name of the queue: any bytes."};
+constexpr Parameter kName = {"queue", ParameterIn::kPath, "string",
+                             "Name of the queue: any bytes."};
 
 using Message = queue::Produce::Message;
 constexpr Parameter kSend[] = {
     kName,
-    {"key", In::kQuery, "string", Message::kKey.text},
-    {"priority", In::kQuery, "integer", Message::kPriority.text},
-    {"delay", In::kQuery, "string", Message::kDelay.text},
-    {"ttl", In::kQuery, "string", Message::kTtl.text},
-    {"id", In::kQuery, "string", Message::kId.text},
-    {"fence", In::kQuery, "string",
+    {"key", ParameterIn::kQuery, "string", Message::kKey.text},
+    {"priority", ParameterIn::kQuery, "integer", Message::kPriority.text},
+    {"delay", ParameterIn::kQuery, "string", Message::kDelay.text},
+    {"ttl", ParameterIn::kQuery, "string", Message::kTtl.text},
+    {"id", ParameterIn::kQuery, "string", Message::kId.text},
+    {"fence", ParameterIn::kQuery, "string",
      "LOCK=TOKEN: fail if the queue has seen a larger fencing token of this lock."},
-    {"fence_domain", In::kQuery, "integer",
+    {"fence_domain", ParameterIn::kQuery, "integer",
      "The domain of the lock named in `fence` (default: 0)."},
     kKeyParameter,
     kTimeoutParameter};
 constexpr Parameter kSendOld[] = {kName, kKeyParameter, kTimeoutParameter};
-constexpr Parameter kTake[] = {
-    kName,
-    {"wait", In::kQuery, "string", "How long to wait for a message, such as 5s (default: 0)."},
-    kTimeoutParameter};
+constexpr Parameter kTake[] = {kName,
+                               {"wait", ParameterIn::kQuery, "string",
+                                "How long to wait for a message, such as 5s (default: 0)."},
+                               kTimeoutParameter};
 
 constexpr std::string_view kGroup = "Queues";
 constexpr std::string_view kSent = R"({"ids":[17],"known":0})";
 
-constexpr RouteRow<RouteContext> kRows[] = {
+constexpr RouteDefinition<RouteContext> kRows[] = {
     {{Method::kPost, "/v1/queues/{queue...}/messages", kGroup,
       "Send the raw body as one message. The response comes after a majority has stored it on "
       "disk. The first message creates the queue.",
-      kSend, Body::kRaw, "resize 4711", kSent},
+      kSend, BodyKind::kRaw, "resize 4711", kSent},
      send},
     {{Method::kPost, "/queue/produce/{queue...}", kGroup,
-      "Compatibility route: send the body as one message.", kSendOld, Body::kRaw, "resize 4711",
+      "Compatibility route: send the body as one message.", kSendOld, BodyKind::kRaw, "resize 4711",
       kSent},
      send},
     {waiting({Method::kGet, "/queue/consume/{queue...}", kGroup,
               "Compatibility route: remove one message and return it, or null. If the response is "
               "lost, so is the message: use consume and ack if you must not lose any.",
-              kTake, Body::kNone, "",
+              kTake, BodyKind::kNone, "",
               R"({"message":{"id":17,"body":"resize 4711","priority":0,"deliveries":1,)"
               R"("produced_at_ms":1700000000000}})",
-              Access::kKnown, "", false, true}),
+              RouteAccess::kKnown, "", false, true}),
      consume_old},
 };
 
 }  // namespace
 
-void bind_queue(const ServiceParts& parts, Router& router) {
+void bind_queue(const ServiceDependencies& parts, Router& router) {
   verb::Api<queue::State>& api = verb::api_of<queue::State>(parts.services);
   add_routes(kRows,
              std::make_shared<RouteContext>(RouteContext{api, parts.clock, verb::AnyApi(api)}),

@@ -18,7 +18,7 @@
 namespace quorate::http {
 namespace {
 
-std::unique_ptr<state::Hosted> make() { return state::host<service::queue::State>(); }
+std::unique_ptr<state::AnyMachine> make() { return state::host<service::queue::State>(); }
 
 bool has(const Response& response, std::string_view part) {
   return response.body.find(part) != std::string::npos;
@@ -41,8 +41,8 @@ class QueuesOverHttp : public ::testing::Test {
   Response get(std::string target) { return say(Method::kGet, "/v1/queues" + std::move(target)); }
 
   state::OneGroup group_{state::ServiceId::kQueue, make};
-  listener::StampClock clock_{group_.now};
-  listener::HandTimer timer_;
+  listener::FakeClock clock_{group_.now};
+  listener::ManualTimer timer_;
   verb::Api<service::queue::State> api_{group_};
   verb::AnyApi any_{api_};
   Router router_;

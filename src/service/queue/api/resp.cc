@@ -16,18 +16,18 @@ namespace quorate::resp {
 namespace {
 
 namespace queue = service::queue;
-using Taken = Session::Taken;
+using AcceptResult = Session::AcceptResult;
 
 template <class Write>
-Taken produce(Client& client, const queue::Produce& produce, Write write_reply) {
-  const std::optional<Ticket> ticket = begin_write_of(client, produce.queue);
+AcceptResult produce(Client& client, const queue::Produce& produce, Write write_reply) {
+  const std::optional<ReplyTicket> ticket = begin_write_of(client, produce.queue);
   if (!ticket.has_value()) {
-    return Taken::kLater;
+    return AcceptResult::kLater;
   }
   client.context().of<queue::State>().call(
       produce, call_options(client),
-      [place = place_of(client, *ticket), write_reply](const Result<queue::Produced>& produced,
-                                                       const state::Origin&) {
+      [place = place_of(client, *ticket), write_reply](const Result<queue::ProduceResult>& produced,
+                                                       const state::AnswerOrigin&) {
         place.finish([&](Reply& reply) {
           if (produced.ok()) {
             write_reply(*produced, reply);
@@ -36,35 +36,35 @@ Taken produce(Client& client, const queue::Produce& produce, Write write_reply) 
           }
         });
       });
-  return Taken::kYes;
+  return AcceptResult::kYes;
 }
 
-int64_t number_of(const queue::Produced::Place& place) {
+int64_t number_of(const queue::ProduceResult::ProducedId& place) {
   return static_cast<int64_t>(place.id.value());
 }
 
 // QUEUE.PRODUCE name body [options]
-Taken start_produce(Client& client, Arguments arguments) {
+AcceptResult start_produce(Client& client, Arguments arguments) {
   queue::Produce command{arguments[1], {{}}};
   queue::Produce::Message& message = command.messages.front();
   if (const Status status = read_words(arguments.subspan(3), message); !status.ok()) {
     return client.refuse("ERR " + status.message());
   }
   message.body = arguments[2];
-  return produce(client, command, [](const queue::Produced& produced, Reply& reply) {
+  return produce(client, command, [](const queue::ProduceResult& produced, Reply& reply) {
     reply.integer(number_of(produced.messages.front()));
   });
 }
 
 // QUEUE.PRODUCEMANY name body [body ...]
-Taken start_produce_many(Client& client, Arguments arguments) {
+AcceptResult start_produce_many(Client& client, Arguments arguments) {
   queue::Produce command{arguments[1], {}};
   for (const std::string_view body : arguments.subspan(2)) {
     command.messages.push_back({.body = body});
   }
-  return produce(client, command, [](const queue::Produced& produced, Reply& reply) {
+  return produce(client, command, [](const queue::ProduceResult& produced, Reply& reply) {
     reply.array(produced.messages.size());
-    for (const queue::Produced::Place& place : produced.messages) {
+    for (const queue::ProduceResult::ProducedId& place : produced.messages) {
       reply.integer(number_of(place));
     }
   });
@@ -73,7 +73,7 @@ Taken start_produce_many(Client& client, Arguments arguments) {
 constexpr std::string_view kSince = "7.0.15";
 constexpr uint32_t kSend = kWrite | kNoScript | kNoMulti;
 
-constexpr Row kQueueCommands[] = {
+constexpr CommandSpec kQueueCommands[] = {
     {"queue.produce", -3, kSend, 1, 1, 1, "queue", kSince,
      "Sends a message and returns its number. Options: KEY, HEADER, PRIORITY, DELAY, TTL, ID.",
      start_produce},
@@ -83,6 +83,6 @@ constexpr Row kQueueCommands[] = {
 
 }  // namespace
 
-std::span<const Row> queue_rows() { return kQueueCommands; }
+std::span<const CommandSpec> queue_rows() { return kQueueCommands; }
 
 }  // namespace quorate::resp

@@ -36,8 +36,8 @@ constexpr std::string_view kEngineCommands[] = {"run",   "explain", "validate",
 // workers and by "quorate stream export".
 constexpr std::string_view kNotForPeople[] = {"take", "complete", "end", "leave", "beat", "state"};
 
-constexpr OtherProgram kEngine = {"quorate-stream", "the stream engine", "./dev build stream",
-                                  "quorate-stream"};
+constexpr ExternalProgram kEngine = {"quorate-stream", "the stream engine", "./dev build stream",
+                                     "quorate-stream"};
 
 struct Script {
   std::string name;
@@ -73,16 +73,17 @@ bool are_right(const std::vector<Script>& scripts, bool is_for_flink) {
   int state = 0;
   while (has_begun && ::waitpid(process, &state, 0) < 0 && errno == EINTR) {
   }
-  return !has_begun || !WIFEXITED(state) || WEXITSTATUS(state) != static_cast<int>(Exit::kRefused);
+  return !has_begun || !WIFEXITED(state) ||
+         WEXITSTATUS(state) != static_cast<int>(ExitCode::kRefused);
 }
 
 // A placeholder handler for commands that quorate-stream runs. They are in kCommands only so that
 // the help lists them.
-Exit see_engine(Session& session) {
+ExitCode see_engine(Session& session) {
   return session.usage_error("this command is run by the program quorate-stream");
 }
 
-Exit submit(Session& session) {
+ExitCode submit(Session& session) {
   const Arguments& arguments = session.arguments();
   std::vector<Script> scripts;
   std::string script;
@@ -96,7 +97,7 @@ Exit submit(Session& session) {
   }
   if (!arguments.has("--no-check") && !are_right(scripts, arguments.has("--runner"))) {
     session.io().error("Nothing was submitted. Fix the script, or skip the check: --no-check\n");
-    return Exit::kRefused;
+    return ExitCode::kRefused;
   }
   const std::string name = arguments.value("--name").value_or(
       std::filesystem::path(arguments.words.front()).stem().string());
@@ -113,12 +114,12 @@ Exit submit(Session& session) {
     }
   }
   const auto answer = ask(session, verb, {"--pool", "--interval", "--from", "--runner"});
-  return show(session, answer, [&name](const jobs::Submitted& said) {
+  return show(session, answer, [&name](const jobs::SubmitResult& said) {
     return name + (said.created ? " submitted\n" : " already exists\n");
   });
 }
 
-Exit resume(Session& session) {
+ExitCode resume(Session& session) {
   const std::string& name = session.arguments().words[0];
   const auto job = ask(session, jobs::Info{name}, {"--pool"});
   if (!job.ok()) {
@@ -132,12 +133,12 @@ Exit resume(Session& session) {
                               .from = job->progress.checkpoint != 0 ? name : std::string_view(),
                               .parallel = job->parallel,
                               .runner = job->runner};
-  return show(session, ask(session, again), [&name](const jobs::Submitted& said) {
+  return show(session, ask(session, again), [&name](const jobs::SubmitResult& said) {
     return name + (said.created ? " submitted\n" : " has not ended\n");
   });
 }
 
-Exit list(Session& session) {
+ExitCode list(Session& session) {
   std::string prefix;
   if (!session.arguments().words.empty()) {
     prefix = session.arguments().words[0];
@@ -246,7 +247,7 @@ std::span<const Command> stream_commands() {
   return kAll;
 }
 
-Exit stream_main(const std::vector<std::string>& words, Io& io) {
+ExitCode stream_main(const std::vector<std::string>& words, Io& io) {
   const auto is_help = [](const std::string& word) {
     return word == "help" || word == "--help" || word == "-h";
   };
@@ -272,7 +273,7 @@ namespace {
 // The event time is zero before the first row, and Stamp::never() after the source has ended.
 bool is_known(Stamp event_time) { return event_time != Stamp() && event_time != Stamp::never(); }
 
-using ReceivedJob = Received<jobs::JobDetails>;
+using ReceivedJob = DecodedResponse<jobs::JobDetails>;
 
 std::string listed(const std::vector<uint64_t>& numbers, std::string_view unit = {}) {
   std::string text;
@@ -299,7 +300,7 @@ std::string shown_lines(std::string_view text) {
 
 std::string describe_progress(const ReceivedJob& job) {
   const jobs::Progress& progress = job.progress;
-  const jobs::Load& load = progress.load;
+  const jobs::JobLoad& load = progress.load;
   // The rate and the lag are shown only for a running job, because they are outdated otherwise.
   const bool runs = job.course.state == jobs::JobState::kRunning;
   std::string text = "read " + to_string(progress.rows) + " rows" +
@@ -322,10 +323,10 @@ std::string describe_progress(const ReceivedJob& job) {
   return text + (job.savepoints.empty() ? "" : "savepoints: " + listed(job.savepoints) + "\n");
 }
 
-std::string describe_steps(const jobs::Report& report) {
+std::string describe_steps(const jobs::JobReport& report) {
   std::vector<std::vector<std::string>> rows = {
       {"STEP", "NAME", "INPUTS", "ROWS/S", "BUSY", "HOT KEY"}};
-  for (const jobs::Report::Step& step : report.steps) {
+  for (const jobs::JobReport::StepReport& step : report.steps) {
     const std::string key(step.hot_key);
     rows.push_back({to_string(rows.size() - 1),
                     std::string(step.name.substr(0, step.name.find('\n'))), listed(step.inputs),
@@ -351,7 +352,7 @@ std::string describe_partitions(const ReceivedJob& job) {
 }
 
 std::string describe_job(const ReceivedJob& job) {
-  const jobs::Course& course = job.course;
+  const jobs::JobStatus& course = job.course;
   const bool needs_worker = course.state == jobs::JobState::kWaiting && course.error.empty();
   const bool runs = course.state == jobs::JobState::kRunning;
   return shown(job.name) + ": " + word_for(course.state) +
@@ -367,20 +368,21 @@ std::string describe_job(const ReceivedJob& job) {
 
 }  // namespace
 
-Exit stream_status(Session& session) {
+ExitCode stream_status(Session& session) {
   return show(session, ask(session, jobs::Info{session.arguments().words[0]}, {"--pool"}),
               describe_job);
 }
 
-Exit stream_workers(Session& session) {
-  return show(session, ask(session, jobs::Workers{}, {"--pool"}), [](const jobs::WorkerPage& page) {
-    std::vector<std::vector<std::string>> rows = {{"NAME", "POOL", "JOBS", "SLOTS"}};
-    for (const jobs::WorkerPage::Summary& worker : page.workers) {
-      rows.push_back({std::string(worker.name), std::string(worker.pool), to_string(worker.jobs),
-                      to_string(worker.slots)});
-    }
-    return table(rows, 2);
-  });
+ExitCode stream_workers(Session& session) {
+  return show(session, ask(session, jobs::ListWorkers{}, {"--pool"}),
+              [](const jobs::WorkerPage& page) {
+                std::vector<std::vector<std::string>> rows = {{"NAME", "POOL", "JOBS", "SLOTS"}};
+                for (const jobs::WorkerPage::Summary& worker : page.workers) {
+                  rows.push_back({std::string(worker.name), std::string(worker.pool),
+                                  to_string(worker.jobs), to_string(worker.slots)});
+                }
+                return table(rows, 2);
+              });
 }
 
 }  // namespace quorate::cli

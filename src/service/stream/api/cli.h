@@ -10,13 +10,13 @@ namespace quorate::cli {
 
 // The entry point of "quorate stream". For commands that run SQL locally, it replaces the process
 // with quorate-stream, and returns only if that program cannot be started.
-[[nodiscard]] Exit stream_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode stream_main(const std::vector<std::string>& words, Io& io);
 
 [[nodiscard]] std::span<const Command> stream_commands();
 
 // ---- internal to the folder ---------------------------------------------------------------------
 
-[[nodiscard]] Exit stream_status(Session& session);
-[[nodiscard]] Exit stream_workers(Session& session);
+[[nodiscard]] ExitCode stream_status(Session& session);
+[[nodiscard]] ExitCode stream_workers(Session& session);
 
 }  // namespace quorate::cli

@@ -13,8 +13,8 @@
 namespace quorate::service {
 namespace {
 
-std::vector<Incident> failed_jobs(const Hosted& machine, Stamp now) {
-  std::vector<Incident> incidents;
+std::vector<IncidentCount> failed_jobs(const AnyMachine& machine, Stamp now) {
+  std::vector<IncidentCount> incidents;
   const stream::Answer answer = typed<stream::State>(&machine)->query(stream::List{}, now);
   for (const stream::JobPage::Summary& job : std::get<stream::JobPage>(answer).jobs) {
     if (job.course.state == stream::JobState::kFailed) {
@@ -71,7 +71,7 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
        millis_since(std::max(progress.checkpoint_at, job.course.started_at), now));
 }
 
-void report_jobs(const Led& led, Metrics& metrics) {
+void report_jobs(const LedMachines& led, Metrics& metrics) {
   size_t shown = 0;
   for (const LocalRead& here : led.machines) {
     const stream::Answer answer =
@@ -89,10 +89,10 @@ void report_jobs(const Led& led, Metrics& metrics) {
 
 ServiceInfo describe_stream() {
   ServiceInfo info = describe<stream::State>();
-  info.verbs = verb::verbs_of<stream::Guarded>;
-  info.make_api = verb::AnyApi::make<stream::Guarded>;
+  info.verbs = verb::verbs_of<stream::AuthorizedTag>;
+  info.make_api = verb::AnyApi::make<stream::AuthorizedTag>;
   info.report_objects = report_jobs;
-  info.live = [](const Hosted& machine, Stamp now) -> LiveView {
+  info.live = [](const AnyMachine& machine, Stamp now) -> LiveView {
     const stream::Usage usage = stats_of<stream::State>(machine, now);
     return {{{"running", usage.running},
              {"waiting", usage.waiting},

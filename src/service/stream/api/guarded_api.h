@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// GuardedApi: the Api through which all protocols call the stream service. A new job replaces an
+// AuthorizedApi: the Api through which all protocols call the stream service. A new job replaces an
 // ended job of the same name. This class sets Submit::keeps_checkpoint, so that a submission fails
 // rather than discard the only copy of the old job's checkpoint.
 #pragma once
@@ -12,17 +12,17 @@
 
 namespace quorate::service::stream {
 
-class GuardedApi;
+class AuthorizedApi;
 
 // Generic code finds the Api of a state machine M with verb::ApiOf<M>. Using this tag type as M
-// selects GuardedApi. The type is never instantiated.
-struct Guarded : State {
-  using Api = GuardedApi;
+// selects AuthorizedApi. The type is never instantiated.
+struct AuthorizedTag : State {
+  using Api = AuthorizedApi;
 };
 
-class GuardedApi final : public verb::Api<State> {
+class AuthorizedApi final : public verb::Api<State> {
  public:
-  using Machine = Guarded;
+  using Machine = AuthorizedTag;
   using verb::Api<State>::Api;
 
   template <class V>
@@ -35,7 +35,7 @@ class GuardedApi final : public verb::Api<State> {
       guarded.keeps_checkpoint = !resumes && request.held.empty();
       return verb::Api<State>::call(guarded, options, std::move(done));
     } else {
-      if constexpr (std::same_as<V, Complete>) {
+      if constexpr (std::same_as<V, CommitCheckpoint>) {
         if (request.load.name_bytes() > limits::kStreamLoadBytesMax) {
           verb::fail_call(done,
                           Status(Code::kTooLarge, "'sources' and 'slowest' must not exceed 4 KiB"));

@@ -14,7 +14,7 @@
 namespace quorate::http {
 
 namespace stream = service::stream;
-using state::Origin;
+using state::AnswerOrigin;
 
 namespace {
 
@@ -37,7 +37,7 @@ std::string id_of(std::string_view script) {
 }
 
 struct RouteContext {
-  stream::GuardedApi& api;
+  stream::AuthorizedApi& api;
   const env::Clock& clock;
 };
 
@@ -47,13 +47,13 @@ Status submit(RouteContext& context, const Request& request, const Responder& re
   const Result<std::string_view> script =
       file_in(request.header("content-type").value_or(""), request.body);
   RETURN_IF_ERROR(script);
-  JsonSource source(request, JsonSource::In::kQuery);
+  JsonSource source(request, JsonSource::FieldLocation::kQuery);
   const std::string id(source.text({.name = "name"}).value_or(std::string_view(id_of(*script))));
   RETURN_IF_ERROR(source.finish());
   context.api.call(stream::Submit{.job = id, .script = *script},
                    {.timeout = call->timeout, .caller = call->caller, .key = call->key},
-                   [id, responder, &clock = context.clock](const Result<stream::Submitted>& answer,
-                                                           const Origin& origin) {
+                   [id, responder, &clock = context.clock](
+                       const Result<stream::SubmitResult>& answer, const AnswerOrigin& origin) {
                      const SubmittedJob job{id, answer.ok() && answer->created};
                      if (answer.ok()) {
                        send_answer(verb::Printable(job), origin, clock.wall(), responder);
@@ -73,7 +73,7 @@ Status tell(RouteContext& context, const Request& request, const Responder& resp
   context.api.call(stream::Info{.job = request.parameter("id")},
                    {.timeout = call->timeout, .caller = call->caller},
                    [responder, &clock = context.clock, part](
-                       const Result<stream::JobDetails>& answer, const Origin& origin) {
+                       const Result<stream::JobDetails>& answer, const AnswerOrigin& origin) {
                      if (answer.ok()) {
                        send_answer(verb::Printable(part(*answer)), origin, clock.wall(), responder);
                      } else {
@@ -92,35 +92,36 @@ Status tell_metrics(RouteContext& context, const Request& request, const Respond
               [](const stream::JobDetails& job) { return job.progress; });
 }
 
-constexpr Parameter kId = {"id", In::kPath, "string", "Name of the job."};
+constexpr Parameter kId = {"id", ParameterIn::kPath, "string", "Name of the job."};
 constexpr Parameter kSubmit[] = {
-    {"name", In::kQuery, "string", "Name of the job. Default: derived from the script."},
+    {"name", ParameterIn::kQuery, "string", "Name of the job. Default: derived from the script."},
     kTimeoutParameter};
 constexpr Parameter kStatus[] = {kId, kTimeoutParameter};
 
-constexpr RouteRow<RouteContext> kRows[] = {
+constexpr RouteDefinition<RouteContext> kRows[] = {
     {{Method::kPost, "/jobs/submit", "Streams",
       "Compatibility route: run the SQL in the body, or in an uploaded form file, as a job of the "
       "default pool. If the SQL is invalid, the job fails, and its status has the error.",
-      kSubmit, Body::kRaw, "CREATE TABLE ...",
+      kSubmit, BodyKind::kRaw, "CREATE TABLE ...",
       R"({"id":"clicks","job_id":"clicks","created":true})"},
      submit},
     {{Method::kGet, "/jobs/{id}/status", "Streams", "Show the status of a job of the default pool.",
-      kStatus, Body::kNone, "", R"({"name":"clicks","state":"running"})"},
+      kStatus, BodyKind::kNone, "", R"({"name":"clicks","state":"running"})"},
      tell_status},
     {{Method::kGet, "/jobs/{id}/metrics", "Streams",
       "Show the throughput, lag and checkpoint cost of a job of the default pool. For Prometheus, "
       "/metrics covers all jobs.",
-      kStatus, Body::kNone, "", R"({"checkpoint":7,"rows":52000,"rows_per_second":1000,"lag":0})"},
+      kStatus, BodyKind::kNone, "",
+      R"({"checkpoint":7,"rows":52000,"rows_per_second":1000,"lag":0})"},
      tell_metrics},
 };
 
 }  // namespace
 
-void bind_stream(const ServiceParts& parts, Router& router) {
+void bind_stream(const ServiceDependencies& parts, Router& router) {
   add_routes(kRows,
              std::make_shared<RouteContext>(
-                 RouteContext{verb::api_of<stream::Guarded>(parts.services), parts.clock}),
+                 RouteContext{verb::api_of<stream::AuthorizedTag>(parts.services), parts.clock}),
              router);
 }
 

@@ -8,6 +8,6 @@
 
 namespace quorate::http {
 
-void bind_stream(const ServiceParts& parts, Router& router);
+void bind_stream(const ServiceDependencies& parts, Router& router);
 
 }  // namespace quorate::http

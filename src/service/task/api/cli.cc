@@ -37,11 +37,11 @@ std::string describe_counts(const task::Counts& counts) {
   return text.empty() ? "no tasks" : text;
 }
 
-Exit exit_of_run(task::RunOutcome outcome) {
+ExitCode exit_of_run(task::RunOutcome outcome) {
   if (outcome == task::RunOutcome::kPassed) {
-    return Exit::kDone;
+    return ExitCode::kDone;
   }
-  return Exit::kRefused;
+  return ExitCode::kRefused;
 }
 
 namespace {
@@ -53,11 +53,11 @@ std::string state_of(const task::RunView& run) {
   return word_for(run.outcome);
 }
 
-Exit list_runs(Session& session) {
+ExitCode list_runs(Session& session) {
   const std::vector<std::string>& words = session.arguments().words;
   const std::string prefix = words.empty() ? "" : words[0];
   const auto said = ask(session, task::List{prefix}, {"--pool", "--limit", "--which"});
-  return show(session, said, [](const Received<task::RunPage>& page) {
+  return show(session, said, [](const DecodedResponse<task::RunPage>& page) {
     std::vector<std::vector<std::string>> rows = {
         {"NAME", "POOL", "STATE", "TASKS", "LEFT", "FAILED", "AGE"}};
     for (const task::RunView& run : page.runs) {
@@ -79,7 +79,7 @@ std::string describe_run(const task::RunView& run) {
   if (const uint64_t lost = run.counts.attempts_lost; lost != 0) {
     text += std::to_string(lost) + " attempts lost their workers and were repeated\n";
   }
-  for (const task::Holdup& each : run.waits) {
+  for (const task::WaitReason& each : run.waits) {
     text += std::to_string(each.tasks) + (each.tasks == 1 ? " task waits: " : " tasks wait: ") +
             shown(each.why.text) + "\n";
   }
@@ -89,12 +89,12 @@ std::string describe_run(const task::RunView& run) {
   return text;
 }
 
-Exit show_run(Session& session) {
+ExitCode show_run(Session& session) {
   return show(session, ask(session, task::Info{session.arguments().words[0]}, {"--pool"}),
               describe_run);
 }
 
-Exit wait_for_run(Session& session) {
+ExitCode wait_for_run(Session& session) {
   client::HttpClient http = session.client_for(kRunWait);
   while (true) {
     const auto run = client::ask(http, task::Wait{session.arguments().words[0]},
@@ -117,7 +117,7 @@ Exit wait_for_run(Session& session) {
 // Sends the command V (Cancel or Rerun). The first argument is the run, and the others are task
 // numbers. `line` formats the result.
 template <class V, class Line>
-Exit act_on_tasks(Session& session, Line line) {
+ExitCode act_on_tasks(Session& session, Line line) {
   const std::vector<std::string>& words = session.arguments().words;
   V verb = {.run = words[0]};
   for (size_t at = 1; at < words.size(); ++at) {
@@ -131,20 +131,20 @@ Exit act_on_tasks(Session& session, Line line) {
   return show(session, ask(session, verb, {"--pool", "--reason"}), line);
 }
 
-Exit cancel_run(Session& session) {
-  return act_on_tasks<task::Cancel>(session, [](const task::Cancelled& said) {
+ExitCode cancel_run(Session& session) {
+  return act_on_tasks<task::Cancel>(session, [](const task::CancelResult& said) {
     return "cancelled " + std::to_string(said.count) + "\n";
   });
 }
 
-Exit retry_tasks(Session& session) {
+ExitCode retry_tasks(Session& session) {
   return act_on_tasks<task::Rerun>(
-      session, [](const task::Retried& said) { return shown(said.run) + "\n"; });
+      session, [](const task::RerunResult& said) { return shown(said.run) + "\n"; });
 }
 
-Exit remove_run(Session& session) {
+ExitCode remove_run(Session& session) {
   return show(session, ask(session, task::Drop{session.arguments().words[0]}, {"--pool"}),
-              [](const task::Dropped&) { return "removed\n"; });
+              [](const task::DropResult&) { return "removed\n"; });
 }
 
 constexpr Flag kPoolOnly[] = {kPoolFlag};
@@ -214,7 +214,7 @@ const Command kRunsCommands[] = {
 
 std::span<const Command> runs_commands() { return kRunsCommands; }
 
-Exit runs_main(const std::vector<std::string>& words, Io& io) {
+ExitCode runs_main(const std::vector<std::string>& words, Io& io) {
   return run_command("runs", "Tasks that the workers of the cluster run.", runs_commands(), words,
                      io);
 }
@@ -291,7 +291,8 @@ std::vector<std::string> lines_of(std::string_view text) {
 
 // Parses the flags of "submit": settings of the run go into `plan`, and settings for each of its
 // tasks into `common`.
-Status read_submit_flags(const Arguments& arguments, task::Plan& plan, task::Submit::Task& common) {
+Status read_submit_flags(const Arguments& arguments, task::SettingsUpdate& plan,
+                         task::Submit::Task& common) {
   std::optional<uint64_t> cpu;
   for (const auto& [flag, field] : {std::pair("--cpu", &cpu), std::pair("--retries", &plan.retries),
                                     std::pair("--priority", &plan.priority)}) {
@@ -314,7 +315,7 @@ Status read_submit_flags(const Arguments& arguments, task::Plan& plan, task::Sub
 
 }  // namespace
 
-Exit run_submit(Session& session) {
+ExitCode run_submit(Session& session) {
   const Arguments& arguments = session.arguments();
   std::vector<std::string> labels;
   if (arguments.has("--labels")) {
@@ -350,11 +351,11 @@ Exit run_submit(Session& session) {
     done = end;
   } while (done < lines.size());
   session.print("submitted " + std::to_string(done) + "\n");
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
-Exit run_results(Session& session) {
-  task::Results query = {.run = session.arguments().words[0]};
+ExitCode run_results(Session& session) {
+  task::ListResults query = {.run = session.arguments().words[0]};
   for (bool more = true; more;) {
     const auto page = ask(session, query, {"--pool", "--which", "--details"});
     if (const Status status = print_items(session, page, "tasks"); !status.ok()) {
@@ -369,11 +370,11 @@ Exit run_results(Session& session) {
     query.after = std::max(query.after, page->next);
     more = page->more;
   }
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
-Exit run_follow(Session& session) {
-  task::Events query = {.run = session.arguments().words[0], .only_ends = true};
+ExitCode run_follow(Session& session) {
+  task::ListEvents query = {.run = session.arguments().words[0], .only_ends = true};
   client::HttpClient http = session.client_for(kRunWait);
   for (bool ended = false; !ended;) {
     const auto updates = client::ask(http, query, {.idempotent = true, .waits = true},
@@ -390,7 +391,7 @@ Exit run_follow(Session& session) {
     ended = updates->ended;
   }
   const auto run = ask(session, task::Info{query.run}, {"--pool"});
-  const Exit exit = show(session, run, [](const task::RunView& said) {
+  const ExitCode exit = show(session, run, [](const task::RunView& said) {
     return word_for(said.outcome) + ": " + describe_counts(said.counts) + "\n";
   });
   if (!run.ok()) {
@@ -401,9 +402,9 @@ Exit run_follow(Session& session) {
 
 // Checks that every task was counted exactly once. The audit fails if the number of tasks differs
 // from the run's counters, if a task has no verdict, or if it has a result but was never leased.
-Exit run_audit(Session& session) {
+ExitCode run_audit(Session& session) {
   task::Audit query = {.run = session.arguments().words[0]};
-  task::ProofPage last = {.more = true};
+  task::AuditPage last = {.more = true};
   uint64_t proofs = 0;
   uint64_t without = 0;
   uint64_t superseded = 0;
@@ -413,7 +414,7 @@ Exit run_audit(Session& session) {
       return session.fail(status);
     }
     last = *page;
-    for (const task::Proof& proof : last.tasks) {
+    for (const task::AuditEntry& proof : last.tasks) {
       const bool never_ran =
           proof.verdict == task::Verdict::kCancelled || proof.verdict == task::Verdict::kNotRun;
       const bool was_leased = !proof.token.none() && proof.token < proof.counted;
@@ -440,10 +441,10 @@ Exit run_audit(Session& session) {
                   " without a verdict; " + std::to_string(superseded) +
                   " late results were not counted\n" + verdict);
   }
-  return is_good ? Exit::kDone : Exit::kRefused;
+  return is_good ? ExitCode::kDone : ExitCode::kRefused;
 }
 
-Exit run_tests(Session& session) {
+ExitCode run_tests(Session& session) {
   std::vector<std::vector<std::string>> rows = {
       {"TEST", "LAST", "TIME", "RUNS", "FAILED", "FLAKY"}};
   std::string after;
@@ -464,7 +465,7 @@ Exit run_tests(Session& session) {
   if (!session.json()) {
     session.print(table(rows, 2));
   }
-  return Exit::kDone;
+  return ExitCode::kDone;
 }
 
 // ---- workers ------------------------------------------------------------------------------------
@@ -492,26 +493,27 @@ std::vector<std::string> row_of_worker(const task::WorkerView& worker) {
           std::to_string(worker.failed)};
 }
 
-Exit list_workers(Session& session) {
-  return show(session, ask(session, task::Workers{}, {"--pool"}), [](const task::WorkerPage& page) {
-    std::vector<std::vector<std::string>> rows = {
-        {"NAME", "POOL", "STATE", "LABELS", "CPU", "RUNNING", "DONE", "FAILED"}};
-    std::ranges::transform(page.workers, std::back_inserter(rows), row_of_worker);
-    return table(rows, 4);
-  });
+ExitCode list_workers(Session& session) {
+  return show(session, ask(session, task::ListWorkers{}, {"--pool"}),
+              [](const task::WorkerPage& page) {
+                std::vector<std::vector<std::string>> rows = {
+                    {"NAME", "POOL", "STATE", "LABELS", "CPU", "RUNNING", "DONE", "FAILED"}};
+                std::ranges::transform(page.workers, std::back_inserter(rows), row_of_worker);
+                return table(rows, 4);
+              });
 }
 
-Exit drain_worker(Session& session) {
+ExitCode drain_worker(Session& session) {
   const Arguments& arguments = session.arguments();
   const task::Drain drain = {.worker = arguments.words[0], .undo = arguments.has("--undo")};
-  return show(session, ask(session, drain, {"--pool"}), [](const task::Drained& said) {
+  return show(session, ask(session, drain, {"--pool"}), [](const task::DrainResult& said) {
     return std::to_string(said.running) + " tasks run there\n";
   });
 }
 
-Exit remove_worker(Session& session) {
+ExitCode remove_worker(Session& session) {
   const task::Leave leave = {session.arguments().words[0]};
-  return show(session, ask(session, leave, {"--pool"}), [](const task::Left& said) {
+  return show(session, ask(session, leave, {"--pool"}), [](const task::LeaveResult& said) {
     return "removed; " + std::to_string(said.running) + " tasks run elsewhere\n";
   });
 }
@@ -537,7 +539,7 @@ constexpr Command kWorkersCommands[] = {
 
 std::span<const Command> workers_commands() { return kWorkersCommands; }
 
-Exit workers_main(const std::vector<std::string>& words, Io& io) {
+ExitCode workers_main(const std::vector<std::string>& words, Io& io) {
   return run_command("workers", "The machines that run tasks ('quorate worker' starts one).",
                      workers_commands(), words, io);
 }

@@ -13,9 +13,9 @@
 namespace quorate::cli {
 
 [[nodiscard]] std::span<const Command> runs_commands();
-[[nodiscard]] Exit runs_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode runs_main(const std::vector<std::string>& words, Io& io);
 [[nodiscard]] std::span<const Command> workers_commands();
-[[nodiscard]] Exit workers_main(const std::vector<std::string>& words, Io& io);
+[[nodiscard]] ExitCode workers_main(const std::vector<std::string>& words, Io& io);
 
 // ---- internal to the folder ---------------------------------------------------------------------
 
@@ -26,14 +26,14 @@ inline constexpr Flag kPoolFlag = {"--pool", "POOL", "the worker pool (default: 
 inline constexpr Duration kRunWait = Duration::seconds(5);
 
 // The subcommands of "quorate runs" that deal with the tasks of one run or suite.
-[[nodiscard]] Exit run_submit(Session& session);
-[[nodiscard]] Exit run_results(Session& session);
-[[nodiscard]] Exit run_follow(Session& session);
-[[nodiscard]] Exit run_audit(Session& session);
-[[nodiscard]] Exit run_tests(Session& session);
+[[nodiscard]] ExitCode run_submit(Session& session);
+[[nodiscard]] ExitCode run_results(Session& session);
+[[nodiscard]] ExitCode run_follow(Session& session);
+[[nodiscard]] ExitCode run_audit(Session& session);
+[[nodiscard]] ExitCode run_tests(Session& session);
 
 // Returns the exit code for the outcome of a run: kRefused unless all tasks have passed.
-[[nodiscard]] Exit exit_of_run(service::task::RunOutcome outcome);
+[[nodiscard]] ExitCode exit_of_run(service::task::RunOutcome outcome);
 // Formats the counts that are not zero, such as "834 passed, 2 failed".
 [[nodiscard]] std::string describe_counts(const service::task::Counts& counts);
 

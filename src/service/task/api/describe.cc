@@ -9,14 +9,14 @@ namespace quorate::service {
 
 ServiceInfo describe_task() {
   ServiceInfo info = describe<task::State>();
-  info.live = [](const Hosted& machine, Stamp now) -> LiveView {
+  info.live = [](const AnyMachine& machine, Stamp now) -> LiveView {
     const task::Usage usage = stats_of<task::State>(machine, now);
     return {{{"runs", usage.runs},
              {"running", usage.counts.running},
              {"waiting", usage.counts.waiting + usage.counts.blocked}},
             typed<task::State>(&machine)->lost_workers().count};
   };
-  info.incidents = [](const Hosted& machine, Stamp) -> std::vector<Incident> {
+  info.incidents = [](const AnyMachine& machine, Stamp) -> std::vector<IncidentCount> {
     const task::LostWorkers& lost = typed<task::State>(&machine)->lost_workers();
     return {{.count = lost.count,
              .detail = task::readable(lost.last_name) + " of the pool " +

@@ -55,7 +55,8 @@ constexpr size_t kRoomBytes = 256 * 1024;
 // Streams the task changes of one run to one HTTP client.
 class RunStream : public std::enable_shared_from_this<RunStream> {
  public:
-  RunStream(const RunStreams& parts, const task::Events& query, bool events, Responder responder)
+  RunStream(const RunStreams& parts, const task::ListEvents& query, bool events,
+            Responder responder)
       : parts_(parts),
         run_(query.run),
         pool_(query.pool),
@@ -67,15 +68,15 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
   void start() {
     // Check with a consistent read that the run exists. The run may have just been created, and a
     // lagging replica would report not_found.
-    parts_.api.call(
-        task::Info{run_, pool_}, {.caller = responder_.request().caller.get()},
-        [self = shared_from_this()](const Result<task::RunView>& run, const state::Origin& origin) {
-          if (run.ok()) {
-            self->open();
-          } else {
-            fail_from(self->responder_, run.status(), origin);
-          }
-        });
+    parts_.api.call(task::Info{run_, pool_}, {.caller = responder_.request().caller.get()},
+                    [self = shared_from_this()](const Result<task::RunView>& run,
+                                                const state::AnswerOrigin& origin) {
+                      if (run.ok()) {
+                        self->open();
+                      } else {
+                        fail_from(self->responder_, run.status(), origin);
+                      }
+                    });
   }
 
  private:
@@ -102,24 +103,25 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
       }
       return;
     }
-    const task::Events query{run_, pool_, after_, only_ends_, kPage};
+    const task::ListEvents query{run_, pool_, after_, only_ends_, kPage};
     call_ = parts_.api.call(
         query,
         {.caller = responder_.request().caller.get(),
          .mode = {.consistency = state::Consistency::kEventual, .bound = {}},
          .until = parts_.clock.now() + kWait},
-        [self = shared_from_this()](const Result<task::EventPage>& page, const state::Origin&) {
+        [self = shared_from_this()](const Result<task::EventPage>& page,
+                                    const state::AnswerOrigin&) {
           // The client may have lost its rights during the wait.
           const Status permitted =
               verb::permit(self->responder_.request().caller.get(), task::State::kService,
-                           task::Events{self->run_, self->pool_});
+                           task::ListEvents{self->run_, self->pool_});
           self->handle_page(permitted.ok() ? page : Result<task::EventPage>(permitted));
         });
   }
 
   void handle_page(const Result<task::EventPage>& page) {
     call_ = 0;
-    if (!page.ok() && row_of(page.status().code()).retry != Retry::kNo) {
+    if (!page.ok() && row_of(page.status().code()).retry != RetrySafety::kNo) {
       ask_after(kPause);
       return;
     }
@@ -144,7 +146,7 @@ class RunStream : public std::enable_shared_from_this<RunStream> {
   void finish() {
     parts_.api.call(
         task::Info{run_, pool_}, {.caller = responder_.request().caller.get()},
-        [self = shared_from_this()](const Result<task::RunView>& run, const state::Origin&) {
+        [self = shared_from_this()](const Result<task::RunView>& run, const state::AnswerOrigin&) {
           self->say("end", run.ok() ? self->json_of(*run) : "{}");
           self->stream_->finish();
         });
@@ -187,9 +189,9 @@ Status follow_run(const RunStreams& streams, const Request& request, const Respo
   const Result<uint64_t> after =
       parse_number(argument(request, "after", "Last-Event-ID").value_or("0"), "after");
   RETURN_IF_ERROR(after);
-  const task::Events query{request.parameter("run"),
-                           request.query_value("pool").value_or(verb::kDefaultPool),
-                           task::Sequence(*after), *only_ends};
+  const task::ListEvents query{request.parameter("run"),
+                               request.query_value("pool").value_or(verb::kDefaultPool),
+                               task::Sequence(*after), *only_ends};
   RETURN_IF_ERROR(verb::check(query));
   if (request.method == Method::kHead) {
     responder.send({.content_type = *events ? "text/event-stream" : "application/x-ndjson"});
@@ -201,7 +203,7 @@ Status follow_run(const RunStreams& streams, const Request& request, const Respo
 
 namespace json = boost::json;
 namespace task = service::task;
-using state::Origin;
+using state::AnswerOrigin;
 
 namespace {
 
@@ -226,7 +228,7 @@ struct Done {
 // the compatibility routes expect no other fields, so the result of the call is discarded.
 auto confirm(const RunStreams& parts, const Responder& responder, std::string id) {
   return [responder, &clock = parts.clock, id = std::move(id)](const auto& answer,
-                                                               const Origin& origin) {
+                                                               const AnswerOrigin& origin) {
     const Done done{id};
     if (answer.ok()) {
       send_answer(verb::Printable(done), origin, clock.wall(), responder);
@@ -282,7 +284,7 @@ Status update_worker(const RunStreams& parts, const Request& request, const Resp
   RETURN_IF_ERROR(body);
   const Result<std::string> id = read_id(*body, "worker_id");
   RETURN_IF_ERROR(id);
-  parts.api.call(task::Beat{.worker = *id}, {.timeout = call->timeout, .caller = call->caller},
+  parts.api.call(task::Heartbeat{.worker = *id}, {.timeout = call->timeout, .caller = call->caller},
                  confirm(parts, responder, *id));
   return Status::success();
 }
@@ -312,9 +314,9 @@ Status submit_task(const RunStreams& parts, const Request& request, const Respon
 Status list_tasks(const RunStreams& parts, const Request& request, const Responder& responder) {
   const Result<CallOptions> call = read_call_options(request);
   RETURN_IF_ERROR(call);
-  parts.api.call(task::Results{.run = kRun}, {.timeout = call->timeout, .caller = call->caller},
+  parts.api.call(task::ListResults{.run = kRun}, {.timeout = call->timeout, .caller = call->caller},
                  [responder, &clock = parts.clock](const Result<task::TaskPage>& answer,
-                                                   const Origin& origin) {
+                                                   const AnswerOrigin& origin) {
                    const bool is_new = !answer.ok() && answer.status().code() == Code::kNotFound;
                    const task::TaskPage none;
                    Result<verb::Printable> page = verb::Printable(none);
@@ -332,46 +334,46 @@ Status list_tasks(const RunStreams& parts, const Request& request, const Respond
 
 constexpr Parameter kOld[] = {kTimeoutParameter};
 constexpr Parameter kFollow[] = {
-    {"run", In::kPath, "string", "Name of the run, which the client chooses."},
-    {"pool", In::kQuery, "string", "Name of the worker pool (default: 'default')."},
-    {"after", In::kQuery, "integer",
+    {"run", ParameterIn::kPath, "string", "Name of the run, which the client chooses."},
+    {"pool", ParameterIn::kQuery, "string", "Name of the worker pool (default: 'default')."},
+    {"after", ParameterIn::kQuery, "integer",
      "The last sequence number that was received (default: 0). Alternative: the header "
      "Last-Event-ID."},
-    {"only_ends", In::kQuery, "boolean", "Only tasks that have ended (default: false)."},
-    {"format", In::kQuery, "string",
+    {"only_ends", ParameterIn::kQuery, "boolean", "Only tasks that have ended (default: false)."},
+    {"format", ParameterIn::kQuery, "string",
      "'events' (server-sent events) or 'lines' (JSON lines). The default is 'lines', unless the "
      "Accept header asks for events."}};
 
 constexpr std::string_view kGroup = "Runs and workers";
 constexpr std::string_view kConfirmed = R"({"id":"worker-1","success":true})";
 
-constexpr RouteRow<const RunStreams> kRows[] = {
+constexpr RouteDefinition<const RunStreams> kRows[] = {
     {streaming({Method::kGet, "/v1/runs/{run...}/follow", kGroup,
                 "Follow a run: stream each change of a task as it happens, and finally the result "
                 "of the run.",
-                kFollow, Body::kNone, "",
+                kFollow, BodyKind::kNone, "",
                 R"({"task":1,"name":"parser.strings","state":"running"})"}),
      follow_run},
     {{Method::kPost, "/api/workers/register", kGroup, "Compatibility route: register a worker.",
-      kOld, Body::kRaw, R"({"worker_id":"worker-1","capabilities":["cuda"]})", kConfirmed},
+      kOld, BodyKind::kRaw, R"({"worker_id":"worker-1","capabilities":["cuda"]})", kConfirmed},
      register_worker},
     {{Method::kPost, "/api/workers/status", kGroup,
-      "Compatibility route: send a worker's heartbeat.", kOld, Body::kRaw,
+      "Compatibility route: send a worker's heartbeat.", kOld, BodyKind::kRaw,
       R"({"worker_id":"worker-1","status":"running"})", kConfirmed},
      update_worker},
     {{Method::kPost, "/api/tasks/submit", kGroup,
-      "Compatibility route: add a task to the run \"tasks\".", kOld, Body::kRaw,
+      "Compatibility route: add a task to the run \"tasks\".", kOld, BodyKind::kRaw,
       R"({"task_id":"task-1","type":"benchmark"})", kConfirmed},
      submit_task},
     {{Method::kGet, "/api/tasks", kGroup,
-      "Compatibility route: list the tasks of the run \"tasks\".", kOld, Body::kNone, "",
+      "Compatibility route: list the tasks of the run \"tasks\".", kOld, BodyKind::kNone, "",
       R"({"tasks":[{"task":1,"name":"task-1","state":"waiting"}],"more":false})"},
      list_tasks},
 };
 
 }  // namespace
 
-void bind_task(const ServiceParts& parts, Router& router) {
+void bind_task(const ServiceDependencies& parts, Router& router) {
   add_routes(kRows,
              std::make_shared<const RunStreams>(
                  RunStreams{verb::api_of<task::State>(parts.services), parts.clock, parts.timer}),

@@ -22,7 +22,7 @@ namespace task = service::task;
 constexpr verb::Rule kPayloadWord = {.min = 1, .text = "Input for the worker."};
 
 // One task and its run: the fields of task::Submit that a Redis command can express.
-struct SubmitWords {
+struct SubmitArguments {
   task::Submit submit = {};
   task::Submit::Task item = {};
   static void fields(auto& self, auto& io) {
@@ -45,7 +45,7 @@ struct SubmitWords {
   }
 };
 
-struct ReportWords {
+struct ReportArguments {
   task::TaskResult result = {};
   std::string_view pool = verb::kDefaultPool;
   static void fields(auto& self, auto& io) {
@@ -54,7 +54,7 @@ struct ReportWords {
   }
 };
 
-struct RegisterWords {
+struct RegisterArguments {
   task::Register worker = {};
   static void fields(auto& self, auto& io) {
     using Fields = task::Register;
@@ -69,12 +69,12 @@ struct RegisterWords {
 
 // Calls the task service, and lets `write_reply` turn a successful result into the Redis reply.
 template <class Verb, class Write>
-void call(Client& client, Ticket ticket, const Verb& verb, Write write_reply) {
+void call(Client& client, ReplyTicket ticket, const Verb& verb, Write write_reply) {
   client.context().of<task::State>().call(
       verb, call_options(client),
       [place = place_of(client, ticket), write_reply](const Result<typename Verb::Answer>& answer,
-                                                      const state::Origin& origin) {
-        place.report_if_timed_out(answer, origin, Subject::kService);
+                                                      const state::AnswerOrigin& origin) {
+        place.report_if_timed_out(answer, origin, RequestKind::kService);
         place.finish([&](Reply& reply) {
           if (answer.ok()) {
             write_reply(*answer, reply);
@@ -86,38 +86,38 @@ void call(Client& client, Ticket ticket, const Verb& verb, Write write_reply) {
 }
 
 // TASK.SUBMIT run name payload [options]
-void start_submit(Client& client, Arguments arguments, Ticket ticket) {
-  SubmitWords words;
+void start_submit(Client& client, Arguments arguments, ReplyTicket ticket) {
+  SubmitArguments words;
   if (const Status status = read_words(arguments.subspan(1), words); !status.ok()) {
     return place_of(client, ticket).fail(status);
   }
   words.submit.tasks = {words.item};
-  call(client, ticket, words.submit, [](const task::Submitted& submitted, Reply& reply) {
+  call(client, ticket, words.submit, [](const task::SubmitResult& submitted, Reply& reply) {
     reply.integer(static_cast<int64_t>(submitted.first));
   });
 }
 
 // TASK.REPORT attempt verdict [options]
-void start_report(Client& client, Arguments arguments, Ticket ticket) {
+void start_report(Client& client, Arguments arguments, ReplyTicket ticket) {
   std::vector<std::string_view> named = {"attempt", arguments[1], "verdict", arguments[2]};
   named.insert(named.end(), arguments.begin() + 3, arguments.end());
-  ReportWords words;
+  ReportArguments words;
   if (const Status status = read_words(named, words); !status.ok()) {
     return place_of(client, ticket).fail(status);
   }
   const task::Report report{words.pool, {words.result}};
-  call(client, ticket, report, [](const task::Reported& reported, Reply& reply) {
-    reply.bulk(verb::kNamesOf<task::Fate>[static_cast<size_t>(reported.fates.front())]);
+  call(client, ticket, report, [](const task::ReportResult& reported, Reply& reply) {
+    reply.bulk(verb::kNamesOf<task::Disposition>[static_cast<size_t>(reported.fates.front())]);
   });
 }
 
 // TASK.REGISTER worker [options]
-void start_register(Client& client, Arguments arguments, Ticket ticket) {
-  RegisterWords words;
+void start_register(Client& client, Arguments arguments, ReplyTicket ticket) {
+  RegisterArguments words;
   if (const Status status = read_words(arguments.subspan(1), words); !status.ok()) {
     return place_of(client, ticket).fail(status);
   }
-  call(client, ticket, words.worker, [](const task::Registered& registered, Reply& reply) {
+  call(client, ticket, words.worker, [](const task::RegisterResult& registered, Reply& reply) {
     reply.integer(static_cast<int64_t>(registered.instance.value()));
   });
 }
@@ -125,7 +125,7 @@ void start_register(Client& client, Arguments arguments, Ticket ticket) {
 constexpr std::string_view kSince = "7.0.15";
 constexpr uint32_t kChange = kWrite | kNoScript | kNoMulti | kOnceToo | kNoInline;
 
-constexpr Row kTaskCommands[] = {
+constexpr CommandSpec kTaskCommands[] = {
     {"task.submit", -4, kChange, 1, 1, 1, "task", kSince,
      "Adds a task to a run. Returns its position in the run. Options: POOL, LAST, FAMILY, CPU, "
      "MEMORY, LOCK, LABEL, ALONE, AFTER, EXPECTED, TIME_LIMIT, RETRIES.",
@@ -143,6 +143,6 @@ constexpr Row kTaskCommands[] = {
 
 }  // namespace
 
-std::span<const Row> task_rows() { return kTaskCommands; }
+std::span<const CommandSpec> task_rows() { return kTaskCommands; }
 
 }  // namespace quorate::resp
