@@ -44,8 +44,8 @@ constexpr const char* kHelp =
     "The exit code is 1 if an unexpected error occurs or written data is missing.\n"
     "A result that misses its target (the column 'bar') is not an error.\n";
 
-int usage(const char* complaint) {
-  std::fprintf(stderr, "%s\n\n%s", complaint, kHelp);
+int usage(const char* first_violation) {
+  std::fprintf(stderr, "%s\n\n%s", first_violation, kHelp);
   return 2;
 }
 

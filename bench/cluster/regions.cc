@@ -30,9 +30,9 @@ class MultiRegionBench {
       : report_(report),
         arguments_(arguments),
         trip_(round_trip),
-        relay_(milliseconds(round_trip)),
+        proxy_(milliseconds(round_trip)),
         store_(arguments, directory + "/" + std::to_string(report.rows().size()), 3,
-               std::move(flags), &relay_) {
+               std::move(flags), &proxy_) {
     RedisClient(store_.leader()).ask({"SET", "key", "value"});
   }
 
@@ -41,13 +41,13 @@ class MultiRegionBench {
          {"SET", "key", "value"});
     Workload workload = set_workload();
     workload.clients = arguments_.sized(256, 256, 4);
-    Contender side = side_of(store_, workload);
+    Contender contender = side_of(store_, workload);
     const LoopResult ran =
         run_closed_loop({store_.leader()}, workload.clients,
-                        {.seconds = arguments_.sized(5.0, 1, 0.01)}, *side.conversation);
+                        {.seconds = arguments_.sized(5.0, 1, 0.01)}, *contender.conversation);
     add({"rate", "SET of 256 clients", ran.per_second(), "/s", HUGE_VAL, BetterDirection::kHigher,
          ""},
-        side.check(ran.operations));
+        contender.check(ran.operations));
     fail_over(HUGE_VAL);
   }
 
@@ -86,7 +86,7 @@ class MultiRegionBench {
       loader.send(command_of({"SET", "bulk" + std::to_string(key), value}));
     }
     for (uint64_t key = 0; key < keys; ++key) {
-      loader.hear();
+      loader.read_response();
     }
     store_.wait_until_idle();
     const uint16_t lost = store_.other_than(leader);
@@ -96,7 +96,7 @@ class MultiRegionBench {
     std::thread writer([&] { written = write_steadily(leader, value, is_back); });
     const Time::time_point begun = Time::now();
     store_.launch_node(lost);
-    http_insist({QuorateStore::http_of(lost)}, http_request("GET", "/readyz"));
+    http_retry({QuorateStore::http_of(lost)}, http_request("GET", "/readyz"));
     const double seconds = micros_since(begun) / 1e6;
     is_back = true;
     writer.join();
@@ -225,9 +225,9 @@ class MultiRegionBench {
   void count_elections() {
     const double minutes = arguments_.sized(1.0, 0.1, 0.001);
     const auto [before, groups] = terms_and_groups();
-    relay_.set_late(5'000);
+    proxy_.set_late(5'000);
     std::this_thread::sleep_for(std::chrono::duration<double>(minutes * 60));
-    relay_.set_late(0);
+    proxy_.set_late(0);
     const auto [after, seen] = terms_and_groups();
     add({"elections", "elections while 0.5 % of the packets are delayed by two round trips",
          (after - before) / minutes, "/min", 1, BetterDirection::kLower,
@@ -269,7 +269,7 @@ class MultiRegionBench {
       client.send(command_of({"SET", "steady" + std::to_string(sent++ % 100), value}));
     }
     for (uint64_t heard = 0; heard < sent; ++heard) {
-      client.hear();
+      client.read_response();
     }
     return sent;
   }
@@ -277,7 +277,7 @@ class MultiRegionBench {
   Report& report_;
   const Arguments& arguments_;
   const double trip_;  // the round-trip time between nodes, in milliseconds
-  LatencyProxy relay_;
+  LatencyProxy proxy_;
   QuorateStore store_;
 };
 

@@ -39,7 +39,7 @@ class GeneratedRequests final : public LoadGenerator {
     }
     return request_;
   }
-  ResponseStatus hear(size_t, std::string_view answer) override {
+  ResponseStatus read_response(size_t, std::string_view answer) override {
     for (uint32_t left = pipeline_; left > 0; --left) {
       const size_t size = resp_size(answer);
       if (size == 0 || answer[0] == '-') {
@@ -256,7 +256,7 @@ void measure_idle_nodes(Report& report, const Arguments& arguments, const std::s
        "", "--raft-listen", own + ":9001", "--storage-segment-bytes", "1MiB"},
       directory + "/idle.log");
   const auto cpu_seconds = [port] {
-    const std::string text = http_insist({port}, http_request("GET", "/metrics"));
+    const std::string text = http_retry({port}, http_request("GET", "/metrics"));
     const std::string_view name = "\nquorate_process_cpu_micros_total{";
     std::vector<double> each;
     for (size_t at = text.find(name); at != std::string::npos; at = text.find(name, at + 1)) {
@@ -264,7 +264,7 @@ void measure_idle_nodes(Report& report, const Arguments& arguments, const std::s
     }
     return each;
   };
-  http_insist({port}, http_request("GET", "/readyz"));
+  http_retry({port}, http_request("GET", "/readyz"));
   const std::chrono::duration<double> span(arguments.sized(20.0, 3, 0.1));
   std::this_thread::sleep_for(span);  // wait for rebalancing
   std::vector<double> before;

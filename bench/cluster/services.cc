@@ -155,9 +155,9 @@ class ServicesBench {
     cache_.begin(kReadsPercent);
     // A smoke test (--smallest) runs a fixed number of requests instead of a fixed time, because
     // find_written() needs at least one write to verify.
-    const RunLength extent = arguments_.smallest ? RunLength{200, HUGE_VAL, per_second}
+    const RunLength length = arguments_.smallest ? RunLength{200, HUGE_VAL, per_second}
                                                  : RunLength{UINT64_MAX, seconds_, per_second};
-    const LoopResult ran = run_closed_loop(ports_, kCacheClients, extent, cache_);
+    const LoopResult ran = run_closed_loop(ports_, kCacheClients, length, cache_);
     return {ran.operations,
             ran.seconds,
             ran.took,
@@ -268,7 +268,7 @@ class ServicesBench {
     add("failure_down_saturated", "queues on the other two nodes", queue(0));
     const Time::time_point begin = Time::now();
     store_.launch_node(victim);
-    http_insist({QuorateStore::http_of(victim)}, http_request("GET", "/readyz"));
+    http_retry({QuorateStore::http_of(victim)}, http_request("GET", "/readyz"));
     report_.add_values(id_ + "failure", "from the restart until the node has caught up",
                        {{"back", micros_since(begin) / 1e6, "s"}}, result.proof());
     store_.wait_until_stable();

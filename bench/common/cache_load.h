@@ -20,7 +20,8 @@ inline constexpr size_t kCachedKeys = 10'000;
 inline constexpr uint64_t kReadsPercent = 80;
 inline constexpr size_t kPaddingBytes = 100;
 
-inline LoadGenerator::ResponseStatus hear_http(std::string_view answer, std::string_view& body) {
+inline LoadGenerator::ResponseStatus parse_http_response(std::string_view answer,
+                                                         std::string_view& body) {
   if (http_size(answer) == 0) {
     return LoadGenerator::ResponseStatus::kPart;
   }
@@ -90,9 +91,9 @@ class CacheLoad final : public LoadGenerator {
     return request_;
   }
 
-  ResponseStatus hear(size_t client, std::string_view answer) override {
+  ResponseStatus read_response(size_t client, std::string_view answer) override {
     std::string_view body;
-    const ResponseStatus heard = hear_http(answer, body);
+    const ResponseStatus heard = parse_http_response(answer, body);
     if (heard != ResponseStatus::kWhole) {
       return heard;
     }

@@ -34,9 +34,9 @@ class SocketDriver {
 
   // The request is sent now or by the next wait().
   [[nodiscard]] virtual bool send(size_t client, std::string_view request) = 0;
-  // Waits up to `nanos` for incoming data, and calls `hear` for each client that has received data.
-  // `nanos` must be less than a second. Returns false if a connection has failed.
-  [[nodiscard]] virtual bool wait(int64_t nanos, Hear& hear) = 0;
+  // Waits up to `nanos` for incoming data, and calls `read_response` for each client that has
+  // received data. `nanos` must be less than a second. Returns false if a connection has failed.
+  [[nodiscard]] virtual bool wait(int64_t nanos, Hear& read_response) = 0;
 };
 
 class EpollDriver final : public SocketDriver {
@@ -56,7 +56,7 @@ class EpollDriver final : public SocketDriver {
     return ::send(descriptors_[client], request.data(), request.size(), MSG_NOSIGNAL) ==
            static_cast<ssize_t>(request.size());
   }
-  bool wait(int64_t nanos, Hear& hear) override {
+  bool wait(int64_t nanos, Hear& read_response) override {
     std::array<epoll_event, 128> events;
     const timespec timeout{0, nanos};
     const int count = epoll_pwait2(set_, events.data(), events.size(), &timeout, nullptr);
@@ -67,7 +67,7 @@ class EpollDriver final : public SocketDriver {
       if (size <= 0) {
         return false;
       }
-      hear(client, {bytes.data(), static_cast<size_t>(size)});
+      read_response(client, {bytes.data(), static_cast<size_t>(size)});
     }
     return is_watched_;
   }
@@ -118,7 +118,7 @@ class UringDriver final : public SocketDriver {
     entry->user_data = kFailedSend;
     return true;
   }
-  bool wait(int64_t nanos, Hear& hear) override {
+  bool wait(int64_t nanos, Hear& read_response) override {
     __kernel_timespec timeout{0, nanos};
     io_uring_cqe* first = nullptr;
     (void)io_uring_submit_and_wait_timeout(&ring_, &first, 1, &timeout, nullptr);
@@ -130,7 +130,7 @@ class UringDriver final : public SocketDriver {
       const int size = ended[at]->res;
       goes_on = client != kFailedSend && size > 0;
       if (goes_on) {
-        hear(client, {clients_[client].answer.data(), static_cast<size_t>(size)});
+        read_response(client, {clients_[client].answer.data(), static_cast<size_t>(size)});
         receive(client);
       }
     }
@@ -184,18 +184,18 @@ std::unique_ptr<SocketDriver> open_traffic(const std::vector<int>& descriptors) 
 
 class ClosedLoop {
  public:
-  ClosedLoop(const std::vector<uint16_t>& ports, uint32_t clients, RunLength extent,
-             LoadGenerator& conversation)
-      : conversation_(conversation),
+  ClosedLoop(const std::vector<uint16_t>& ports, uint32_t clients, RunLength length,
+             LoadGenerator& generator)
+      : generator_(generator),
         answers_(clients),
         sent_at_(clients),
-        extent_(extent),
-        rate_(extent.per_second) {
+        length_(length),
+        rate_(length.per_second) {
     for (size_t n = 0; n < clients; ++n) {
       descriptors_.push_back(connect_to(ports[n % ports.size()]));
       require(descriptors_.back() >= 0, "a client cannot connect");
     }
-    conversation_.on_connect(clients);
+    generator_.on_connect(clients);
     traffic_ = open_traffic(descriptors_);
   }
   ~ClosedLoop() {
@@ -213,7 +213,9 @@ class ClosedLoop {
     for (size_t n = 0; n < answers_.size(); ++n) {
       go_on(n, begun_);
     }
-    SocketDriver::Hear on_bytes = [this](size_t n, std::string_view bytes) { hear(n, bytes); };
+    SocketDriver::Hear on_bytes = [this](size_t n, std::string_view bytes) {
+      read_response(n, bytes);
+    };
     while (true) {
       const auto wait = rate_.send_due(std::chrono::milliseconds(500),
                                        [this](size_t n, Time::time_point due) { send(n, due); });
@@ -230,11 +232,11 @@ class ClosedLoop {
 
  private:
   [[nodiscard]] bool may_send(Time::time_point now) const {
-    return sent_ < extent_.operations && seconds_between(begun_, now) < extent_.seconds;
+    return sent_ < length_.operations && seconds_between(begun_, now) < length_.seconds;
   }
 
   void go_on(size_t n, Time::time_point now) {
-    if (extent_.per_second > 0) {
+    if (length_.per_second > 0) {
       rate_.add_idle(n);
     } else {
       send(n, now);
@@ -245,14 +247,14 @@ class ClosedLoop {
     if (may_send(due)) {
       ++sent_;
       sent_at_[n] = due;
-      require(traffic_->send(n, conversation_.next(n)), "a client has lost its connection");
+      require(traffic_->send(n, generator_.next(n)), "a client has lost its connection");
     }
   }
 
-  void hear(size_t n, std::string_view bytes) {
+  void read_response(size_t n, std::string_view bytes) {
     std::string& answer = answers_[n];
     answer.append(bytes);
-    switch (conversation_.hear(n, answer)) {
+    switch (generator_.read_response(n, answer)) {
       case LoadGenerator::ResponseStatus::kPart: return;
       case LoadGenerator::ResponseStatus::kWhole: break;
       case LoadGenerator::ResponseStatus::kWrong:
@@ -265,12 +267,12 @@ class ClosedLoop {
     go_on(n, now);
   }
 
-  LoadGenerator& conversation_;
+  LoadGenerator& generator_;
   std::vector<int> descriptors_;
   std::vector<std::string> answers_;  // partial responses
   std::vector<Time::time_point> sent_at_;
   std::unique_ptr<SocketDriver> traffic_;
-  const RunLength extent_;
+  const RunLength length_;
   FixedRate rate_;
   Time::time_point begun_;
   Time::time_point heard_at_;
@@ -298,9 +300,9 @@ std::chrono::nanoseconds FixedRate::send_due(
   return wait_max;
 }
 
-LoopResult run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, RunLength extent,
-                           LoadGenerator& conversation) {
-  return ClosedLoop(ports, clients, extent, conversation).run();
+LoopResult run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, RunLength length,
+                           LoadGenerator& generator) {
+  return ClosedLoop(ports, clients, length, generator).run();
 }
 
 }  // namespace quorate::bench

@@ -33,7 +33,7 @@ class LoadGenerator {
   // Checks the response to the request of `client`. `answer` has all bytes received since that
   // request. If the result is kPart (incomplete), this is called again when more bytes have
   // arrived.
-  [[nodiscard]] virtual ResponseStatus hear(size_t client, std::string_view answer) = 0;
+  [[nodiscard]] virtual ResponseStatus read_response(size_t client, std::string_view answer) = 0;
 };
 
 // The length of a run. The clients stop sending when either limit is reached.
@@ -72,7 +72,7 @@ struct LoopResult {
 
 // Runs the clients, and returns once all requests have been answered. An error response or a lost
 // connection aborts the benchmark. Client n connects to ports[n % ports.size()].
-LoopResult run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, RunLength extent,
-                           LoadGenerator& conversation);
+LoopResult run_closed_loop(const std::vector<uint16_t>& ports, uint32_t clients, RunLength length,
+                           LoadGenerator& generator);
 
 }  // namespace quorate::bench

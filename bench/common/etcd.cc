@@ -85,7 +85,7 @@ class GrpcChannel {
   // Parses the response. `answer` has all bytes received since call(). Returns the protobuf
   // message, or nullopt if the response is incomplete. A complete response without a message is a
   // gRPC error, and aborts the benchmark.
-  std::optional<std::string> hear(std::string_view answer) {
+  std::optional<std::string> read_response(std::string_view answer) {
     unread_ += answer.substr(std::exchange(seen_, answer.size()));
     bool has_ended = false;
     while (unread_.size() >= kFrameBytes && unread_.size() >= kFrameBytes + payload_size()) {
@@ -168,8 +168,8 @@ class GrpcLoadGenerator final : public LoadGenerator {
     const auto [method, message] = make_(client);
     return channels_[client].call(method, message);
   }
-  ResponseStatus hear(size_t client, std::string_view answer) override {
-    const std::optional<std::string> message = channels_[client].hear(answer);
+  ResponseStatus read_response(size_t client, std::string_view answer) override {
+    const std::optional<std::string> message = channels_[client].read_response(answer);
     if (message) {
       take_(client, *message);
     }
@@ -223,7 +223,7 @@ EtcdStore::EtcdStore(const std::string& directory) : StoreUnderTest(3) {
         directory + "/" + name + ".log"));
   }
   for (const uint16_t port : ports()) {
-    (void)http_insist({port}, http_request("GET", "/health"));
+    (void)http_retry({port}, http_request("GET", "/health"));
   }
 }
 

@@ -62,7 +62,7 @@ std::string http_ask(uint16_t port, const std::string& request) {
   return std::string(http_body(answer));
 }
 
-std::string http_insist(const std::vector<uint16_t>& ports, const std::string& request) {
+std::string http_retry(const std::vector<uint16_t>& ports, const std::string& request) {
   std::string answer;
   size_t turn = 0;
   wait_for(request.substr(0, request.find('\r')), [&] {
@@ -78,7 +78,7 @@ uint64_t json_number(const std::string& json, const std::string& field) {
   return std::strtoull(json.c_str() + at + field.size() + 3, nullptr, 10);
 }
 
-LoadGenerator::ResponseStatus HttpLoadGenerator::hear(size_t, std::string_view answer) {
+LoadGenerator::ResponseStatus HttpLoadGenerator::read_response(size_t, std::string_view answer) {
   if (http_size(answer) == 0) {
     return ResponseStatus::kPart;
   }

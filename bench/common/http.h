@@ -22,7 +22,7 @@ namespace quorate::bench {
 std::string http_ask(uint16_t port, const std::string& request);
 // Retries the request on each port in turn until it succeeds. Use this while the servers are
 // starting or electing a leader.
-std::string http_insist(const std::vector<uint16_t>& ports, const std::string& request);
+std::string http_retry(const std::vector<uint16_t>& ports, const std::string& request);
 // Returns the number in the first field with this name. A missing field fails the run.
 [[nodiscard]] uint64_t json_number(const std::string& json, const std::string& field);
 
@@ -36,7 +36,7 @@ class HttpLoadGenerator final : public LoadGenerator {
     asked_[client] = make_(client);
     return asked_[client];
   }
-  [[nodiscard]] ResponseStatus hear(size_t client, std::string_view answer) override;
+  [[nodiscard]] ResponseStatus read_response(size_t client, std::string_view answer) override;
 
  private:
   const Make make_;

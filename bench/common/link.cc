@@ -138,8 +138,8 @@ void RedisClient::send(std::string_view commands) const {
   require(send_all(descriptor_, commands), "a client could not send its commands to the server");
 }
 
-std::string RedisClient::hear() {
-  std::string response = try_hear();
+std::string RedisClient::read_response() {
+  std::string response = try_receive();
   require(!response.empty(), "a client has lost its connection");
   if (response[0] == '-') {
     fail("a client got an error response: " + response);
@@ -149,14 +149,14 @@ std::string RedisClient::hear() {
 
 std::string RedisClient::ask(const Words& words) {
   send(command_of(words));
-  return hear();
+  return read_response();
 }
 
 std::string RedisClient::try_ask(const Words& words) {
   if (!send_all(descriptor_, command_of(words))) {
     return "";
   }
-  return try_hear();
+  return try_receive();
 }
 
 uint64_t RedisClient::ask_number(const Words& words) {
@@ -176,7 +176,7 @@ uint64_t RedisClient::ask_many(uint64_t count, const std::function<Words(uint64_
     }
     send(commands);
     for (; heard < sent; ++heard) {
-      if (hear().starts_with(response)) {
+      if (read_response().starts_with(response)) {
         ++matching;
       }
     }
@@ -184,7 +184,7 @@ uint64_t RedisClient::ask_many(uint64_t count, const std::function<Words(uint64_
   return matching;
 }
 
-std::string RedisClient::try_hear() {
+std::string RedisClient::try_receive() {
   size_t size = 0;
   while ((size = resp_size(std::string_view(heard_).substr(taken_))) == 0) {
     heard_.erase(0, taken_);

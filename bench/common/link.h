@@ -39,7 +39,7 @@ using Words = std::vector<std::string>;
 [[nodiscard]] size_t resp_size(std::string_view heard);
 
 // A blocking Redis client. A lost connection or an error response fails the run, except in
-// try_hear() and try_ask().
+// try_receive() and try_ask().
 class RedisClient {
  public:
   explicit RedisClient(uint16_t port) : descriptor_(connect_to(port)) {}
@@ -49,11 +49,11 @@ class RedisClient {
 
   void send(std::string_view commands) const;
   // Returns the next response, undecoded.
-  std::string hear();
+  std::string read_response();
   std::string ask(const Words& words);
-  // Unlike hear() and ask(), these two functions do not fail the run. They return an error response
-  // as it is, and "" if the connection is lost.
-  [[nodiscard]] std::string try_hear();
+  // Unlike read_response() and ask(), these two functions do not fail the run. They return an error
+  // response as it is, and "" if the connection is lost.
+  [[nodiscard]] std::string try_receive();
   [[nodiscard]] std::string try_ask(const Words& words);
   [[nodiscard]] uint64_t ask_number(const Words& words);
   // Sends command(0) to command(count - 1), pipelined. Returns how many of the responses began with

@@ -137,7 +137,7 @@ void InProcessHost::await(std::string_view what, const std::function<bool()>& co
 
 bool InProcessHost::leads_all() {
   // Until the cluster has been created, no node has any groups.
-  bool all = !node->founding().is_pending() && node->group_ids().size() >= node->groups();
+  bool all = !node->bootstrapper().is_pending() && node->group_ids().size() >= node->groups();
   for (const GroupId id : node->group_ids()) {
     node::Group* const group = node->group(id);
     const std::vector<NodeId>& voters = group->raft().config().voters;

@@ -354,11 +354,11 @@ std::optional<double> time_deadlock(const std::vector<uint16_t>& ports, uint64_t
   const bool left_first = wait[0].revents != 0;
   RedisClient& victim = left_first ? left : right;
   const std::string& owner = left_first ? a : b;
-  const bool found = victim.try_hear().starts_with("-DEADLOCK");
+  const bool found = victim.try_receive().starts_with("-DEADLOCK");
   const double took_ms = micros_since(begun) / 1e3;
   (void)victim.try_ask({"LOCK.CLOSE", owner});
   (void)victim.try_ask({"LOCK.CLOSE", owner, "DOMAIN", domain});
-  const bool goes_on = (left_first ? right : left).try_hear()[0] == ':';
+  const bool goes_on = (left_first ? right : left).try_receive()[0] == ':';
   if (have && found && goes_on) {
     return took_ms;
   }

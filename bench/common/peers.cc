@@ -83,8 +83,8 @@ void LatencyProxy::wait() {
       }
       if (direction->is_blocked) {
         watched.push_back({direction->target, POLLOUT, 0});
-      } else if (!direction->flying.empty()) {
-        until = std::min(until, direction->flying.front().first);
+      } else if (!direction->in_transit.empty()) {
+        until = std::min(until, direction->in_transit.front().first);
       }
     }
   }
@@ -116,15 +116,15 @@ void LatencyProxy::read_from(ProxyDirection& direction) {
   direction.has_ended = size <= 0;
   const auto per_mille =
       500 + prng_.between(0, 50) + (prng_.bernoulli(late_ppm_, 1'000'000) ? 2'000 : 0);
-  direction.flying.emplace_back(
+  direction.in_transit.emplace_back(
       Time::now() + round_trip_ * per_mille / 1'000,
       buffer_.substr(0, direction.has_ended ? 0 : static_cast<size_t>(size)));
 }
 
 bool LatencyProxy::deliver(ProxyDirection& direction) {
   direction.is_blocked = false;
-  while (!direction.flying.empty() && direction.flying.front().first <= Time::now()) {
-    std::string& bytes = direction.flying.front().second;
+  while (!direction.in_transit.empty() && direction.in_transit.front().first <= Time::now()) {
+    std::string& bytes = direction.in_transit.front().second;
     const ssize_t sent =
         send(direction.target, bytes.data(), bytes.size(), MSG_NOSIGNAL | MSG_DONTWAIT);
     if (bytes.empty() || (sent < 0 && errno != EAGAIN)) {
@@ -135,7 +135,7 @@ bool LatencyProxy::deliver(ProxyDirection& direction) {
       direction.is_blocked = true;
       break;
     }
-    direction.flying.pop_front();
+    direction.in_transit.pop_front();
   }
   return true;
 }
@@ -275,11 +275,11 @@ std::vector<double> StoreUnderTest::cpu_seconds_of_each() const {
 }
 
 double StoreUnderTest::resident_mb() const {
-  double greatest = 0;
+  double largest = 0;
   for (const std::unique_ptr<ChildProcess>& program : programs_) {
-    greatest = std::max(greatest, program == nullptr ? 0 : program->resident_mb());
+    largest = std::max(largest, program == nullptr ? 0 : program->resident_mb());
   }
-  return greatest;
+  return largest;
 }
 
 void StoreUnderTest::wait_until_idle() const {
@@ -385,7 +385,7 @@ void QuorateStore::wait_until_stable() const {
 
 void QuorateStore::wait_until_ready() const {
   for (const uint16_t port : http_ports()) {
-    http_insist({port}, http_request("GET", "/readyz"));
+    http_retry({port}, http_request("GET", "/readyz"));
   }
 }
 
@@ -452,7 +452,7 @@ std::vector<uint16_t> QuorateStore::leaders_by_slot() const {
 }
 
 std::string QuorateStore::get(const std::string& path) const {
-  return http_insist(http_ports(), http_request("GET", path));
+  return http_retry(http_ports(), http_request("GET", path));
 }
 
 double QuorateStore::metric(uint16_t port, const std::string& name) const {

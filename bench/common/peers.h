@@ -45,7 +45,7 @@ class LatencyProxy {
     int source = -1;
     int target = -1;
     // The delayed data, each piece with its delivery time. An empty string marks EOF.
-    std::deque<std::pair<Time::time_point, std::string>> flying = {};
+    std::deque<std::pair<Time::time_point, std::string>> in_transit = {};
     bool has_ended = false;   // the source is at EOF
     bool is_blocked = false;  // the target's buffer is full
   };

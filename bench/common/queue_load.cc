@@ -21,7 +21,7 @@ namespace quorate::bench {
 namespace {
 
 constexpr auto kTurnLongest = std::chrono::milliseconds(5);
-constexpr auto kComeBackPause = std::chrono::milliseconds(20);
+constexpr auto kRedialPause = std::chrono::milliseconds(20);
 // After this long without progress, undelivered messages count as lost.
 constexpr auto kQueueTimeout = std::chrono::seconds(kTimeoutSeconds / 2);
 // If the response to an acknowledgement is lost, the benchmark waits this many lease periods. If
@@ -272,7 +272,7 @@ class QueueLoad {
   }
   void move_on(QueueClient& worker) {
     ++worker.port;
-    worker.again = Time::now() + kComeBackPause;
+    worker.again = Time::now() + kRedialPause;
     lost_.push_back(worker.number);
   }
   void cut(QueueClient& worker) {
@@ -335,7 +335,7 @@ class QueueLoad {
         break;
       }
       begin += size;
-      hear(worker, heard.substr(0, size));
+      read_response(worker, heard.substr(0, size));
     }
     worker.heard.erase(0, begin);
     go_on(worker);
@@ -343,7 +343,7 @@ class QueueLoad {
 
   // ---- responses --------------------------------------------------------------------------------
 
-  void hear(QueueClient& worker, std::string_view answer) {
+  void read_response(QueueClient& worker, std::string_view answer) {
     const RequestKind asked = worker.asked.front();
     worker.asked.pop_front();
     const Time::time_point now = Time::now();

@@ -252,7 +252,8 @@ class AmqpWire final : public QueueWire {
     const std::string declared = big_endian(0, 2) + short_text(opening.queue) + big_endian(2, 1) +
                                  long_text(short_text("x-queue-type") + "S" + long_text("quorum"));
     const bool is_open =
-        send_all(descriptor, std::string_view("AMQP\0\0\x09\x01", 8)) && hear(descriptor, kStart) &&
+        send_all(descriptor, std::string_view("AMQP\0\0\x09\x01", 8)) &&
+        read_response(descriptor, kStart) &&
         ask(descriptor, kTune,
             method(0, kStartOk,
                    none + short_text("PLAIN") + long_text(std::string_view("\0guest\0guest", 12)) +
@@ -328,7 +329,7 @@ class AmqpWire final : public QueueWire {
 
  private:
   // Reads exactly one frame, and returns true if it carries the AMQP method whose id is `what`.
-  static bool hear(int descriptor, uint64_t what) {
+  static bool read_response(int descriptor, uint64_t what) {
     std::string frame(kHeadBytes, '\0');
     if (recv(descriptor, frame.data(), kHeadBytes, MSG_WAITALL) != kHeadBytes) {
       return false;
@@ -340,7 +341,7 @@ class AmqpWire final : public QueueWire {
            frame_at(frame).is(what);
   }
   static bool ask(int descriptor, uint64_t answer, const std::string& frames) {
-    return send_all(descriptor, frames) && hear(descriptor, answer);
+    return send_all(descriptor, frames) && read_response(descriptor, answer);
   }
 
   // Returns the size in bytes of the publisher confirms for the last batch, or 0 if some are still
@@ -452,7 +453,7 @@ class NatsWire final : public QueueWire {
         R"({"stream_name":")" + queue + R"(","config":{"durable_name":")" + std::string(kConsumer) +
         R"(","ack_policy":"explicit","deliver_policy":"all","ack_wait":30000000000,)"
         R"("max_ack_pending":100000}})";
-    return send_all(descriptor, hello) && hear(descriptor, "PONG") &&
+    return send_all(descriptor, hello) && read_response(descriptor, "PONG") &&
            ask(descriptor, "$JS.API.STREAM.CREATE." + queue, stream) &&
            ask(descriptor,
                "$JS.API.CONSUMER.DURABLE.CREATE." + queue + "." + std::string(kConsumer), consumer);
@@ -524,7 +525,7 @@ class NatsWire final : public QueueWire {
  private:
   // Reads from the socket until `text` has arrived. Use it only during the handshake: it discards
   // everything that it reads, so it would lose messages later on.
-  static bool hear(int descriptor, std::string_view text) {
+  static bool read_response(int descriptor, std::string_view text) {
     std::string heard;
     while (heard.find(text) == std::string::npos || !heard.ends_with(kNatsLineEnd)) {
       if (!read_more(descriptor, heard)) {
@@ -535,7 +536,7 @@ class NatsWire final : public QueueWire {
   }
   bool ask(int descriptor, const std::string& subject, const std::string& body) const {
     return send_all(descriptor, publish(subject, inbox_, body)) &&
-           hear(descriptor, "io.nats.jetstream.api");
+           read_response(descriptor, "io.nats.jetstream.api");
   }
 
   std::string inbox_;

@@ -181,16 +181,16 @@ void Report::header() const {
 void Report::add(ReportRow row, const WorkloadEvidence& proof) {
   require(std::isfinite(row.value), "the row " + row.id + " has no value");
   row.proof = proof.text();
-  const bool barred = std::isfinite(row.bar);
+  const bool has_bar = std::isfinite(row.bar);
   const char* sign = "";
   const char* verdict = "";
-  if (barred) {
+  if (has_bar) {
     sign = row.better == BetterDirection::kHigher ? ">=" : "<=";
     verdict = row.ok() ? "yes" : "NO";
   }
   std::printf("%-28s %14s %-10s %3s %10s  %-4s %s%s%s; checked: %s\n", row.id.c_str(),
               number(row.value).c_str(), row.unit.c_str(), sign,
-              barred ? number(row.bar).c_str() : "none", verdict, row.what.c_str(),
+              has_bar ? number(row.bar).c_str() : "none", verdict, row.what.c_str(),
               row.note.empty() ? "" : "; ", row.note.c_str(), row.proof.c_str());
   std::fflush(stdout);
   const auto now = std::chrono::steady_clock::now();

@@ -44,7 +44,7 @@ class RespLoadGenerator final : public LoadGenerator {
     }
     return request_;
   }
-  ResponseStatus hear(size_t, std::string_view answer) override {
+  ResponseStatus read_response(size_t, std::string_view answer) override {
     for (uint32_t left = workload_.pipeline; left > 0; --left) {
       const size_t size = resp_size(answer);
       if (size == 0) {
@@ -71,26 +71,27 @@ struct RoundResult {
   double cpu_seconds = 0;
 };
 
-RoundResult take_turn(const Arguments& arguments, const Contender& side) {
-  const uint64_t operations = arguments.smallest ? side.clients : UINT64_MAX;
-  const uint16_t port = side.store->leader();
-  const double before = side.store->cpu_seconds();
-  LoopResult ran = run_closed_loop({port}, side.clients, {operations, arguments.quick ? 0.25 : 0.7},
-                                   *side.conversation);
-  return {std::move(ran), side.store->cpu_seconds() - before};
+RoundResult take_turn(const Arguments& arguments, const Contender& contender) {
+  const uint64_t operations = arguments.smallest ? contender.clients : UINT64_MAX;
+  const uint16_t port = contender.store->leader();
+  const double before = contender.store->cpu_seconds();
+  LoopResult ran =
+      run_closed_loop({port}, contender.clients, {operations, arguments.quick ? 0.25 : 0.7},
+                      *contender.conversation);
+  return {std::move(ran), contender.store->cpu_seconds() - before};
 }
 
-Measurement median_of(std::vector<RoundResult> turns, const Contender& side) {
+Measurement median_of(std::vector<RoundResult> turns, const Contender& contender) {
   uint64_t requests = 0;
   for (const RoundResult& turn : turns) {
-    requests += turn.ran.operations * side.pipeline;
+    requests += turn.ran.operations * contender.pipeline;
   }
   std::ranges::sort(turns, {}, [](const RoundResult& turn) { return turn.ran.per_second(); });
   const auto& [ran, cpu_seconds] = turns[turns.size() / 2];
-  return {ran.per_second() * side.pipeline, millis_at(ran.took, 500'000),
+  return {ran.per_second() * contender.pipeline, millis_at(ran.took, 500'000),
           millis_at(ran.took, 990'000),
-          cpu_seconds * 1e6 / static_cast<double>(ran.operations * side.pipeline),
-          side.check(requests)};
+          cpu_seconds * 1e6 / static_cast<double>(ran.operations * contender.pipeline),
+          contender.check(requests)};
 }
 
 // Returns a check that sends the command `words` with the same sequence of numbers that the

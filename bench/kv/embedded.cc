@@ -352,7 +352,7 @@ class FollowerReads {
  private:
   [[nodiscard]] bool follows() {
     node::Node& node = *host_.node;
-    bool all = !node.founding().is_pending() && node.group_ids().size() >= node.groups();
+    bool all = !node.bootstrapper().is_pending() && node.group_ids().size() >= node.groups();
     for (const GroupId id : node.group_ids()) {
       if (node.group(id)->raft().leader() != NodeId(kLeader)) {
         all = false;

@@ -171,11 +171,11 @@ class Sessions {
     const timespec timeout{nanos / 1'000'000'000, nanos % 1'000'000'000};
     const int count = epoll_pwait2(set_, events.data(), events.size(), &timeout, nullptr);
     for (int at = 0; at < count; ++at) {
-      hear(all_[events[static_cast<size_t>(at)].data.u64]);
+      read_response(all_[events[static_cast<size_t>(at)].data.u64]);
     }
   }
 
-  void hear(Session& session) {
+  void read_response(Session& session) {
     require(read_more(session.descriptor, session.answer), "a session has lost its connection");
     if (resp_size(session.answer) == 0) {
       return;

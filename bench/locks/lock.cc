@@ -254,10 +254,10 @@ class LockBench {
         const std::string number = mark + std::to_string(pair);
         RedisClient& a = callers[2 * pair];
         RedisClient& b = callers[2 * pair + 1];
-        const std::string first = a.try_hear();
+        const std::string first = a.try_receive();
         (void)a.try_ask({"LOCK.CLOSE", "a" + number});
-        (void)b.try_hear();
-        const std::string second = b.try_hear();
+        (void)b.try_receive();
+        const std::string second = b.try_receive();
         if (first.starts_with("-DEADLOCK")) {
           ++false_ones;
         }

@@ -331,9 +331,9 @@ class RedundancyBench {
       const uint16_t port = QuorateStore::http_of(node);
       // Wait until the node is ready. Before that, it may forward the read instead of serving it
       // from its own replica.
-      http_insist({port}, http_request("GET", "/readyz"));
+      http_retry({port}, http_request("GET", "/readyz"));
       wait_for("a node to catch up", [&] {
-        return json_number(http_insist({port}, local_read), "tasks") >= submitted_[run];
+        return json_number(http_retry({port}, local_read), "tasks") >= submitted_[run];
       });
     }
   }
@@ -343,7 +343,7 @@ class RedundancyBench {
     std::string request = submission(1);
     request.replace(request.find("/tasks "), 7, "/tasks?timeout=100ms ");
     std::ranges::transform(nodes, nodes.begin(), QuorateStore::http_of);
-    http_insist(nodes, request);
+    http_retry(nodes, request);
   }
 
   Report& report_;

@@ -59,7 +59,7 @@ bool passes(const Request& request, const Status& error) {
 }
 
 // Returns true for errors that suggest that the address belongs to another cluster or program.
-bool may_be_stranger(const Status& error) {
+bool may_be_other_cluster(const Status& error) {
   return error.code() == Code::kUnauthenticated ||
          error.message().starts_with("ERR unknown command");
 }
@@ -312,7 +312,7 @@ void ClientCore::on_reply(const RequestRef& request, ParsedReply reply) {
   if (reply.ok() && slots_due_ == Time::max() && (options_.tls || settings_.greetings == 0)) {
     slots_due_ = now() + kNodesFirst;
   }
-  const bool is_stranger = router_.is_spare(request->node) && may_be_stranger(reply.status());
+  const bool is_stranger = router_.is_spare(request->node) && may_be_other_cluster(reply.status());
   if (reply.ok() || !(is_stranger || passes(*request, reply.status()))) {
     return end(request, std::move(reply));
   }

@@ -88,7 +88,7 @@ void NodeConnection::close() {
 
 void NodeConnection::check(Time time) {
   const bool owes = state_ == State::kConnecting || !owed_.empty() || writing_;
-  if (state_ != State::kIdle && owes && !is_resting_ && time - heard_ > silence_max_) {
+  if (state_ != State::kIdle && owes && !is_read_paused_ && time - heard_ > silence_max_) {
     fail("the node does not respond");
   }
 }
@@ -233,8 +233,8 @@ void NodeConnection::take_replies() {
   // Keep the unparsed bytes, which are the beginning of the next reply.
   std::copy(left.begin(), left.end(), wire->in.begin());
   wire->in_used = left.size();
-  is_resting_ = is_full();
-  if (!is_resting_) {
+  is_read_paused_ = is_full();
+  if (!is_read_paused_) {
     read();
   }
 }
@@ -245,8 +245,8 @@ bool NodeConnection::is_full() const {
 }
 
 void NodeConnection::resume() {
-  if (is_resting_ && !is_full()) {
-    is_resting_ = false;
+  if (is_read_paused_ && !is_full()) {
+    is_read_paused_ = false;
     heard_ = now();
     read();
   }
@@ -262,7 +262,7 @@ void NodeConnection::forget_connection() {
   state_ = State::kIdle;
   parser_ = {};
   writing_ = false;
-  is_resting_ = false;
+  is_read_paused_ = false;
 }
 
 void NodeConnection::fail(const std::string& problem, Code code) {

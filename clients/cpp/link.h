@@ -176,7 +176,7 @@ class NodeConnection : public std::enable_shared_from_this<NodeConnection> {
   // a handshake command (AUTH or KV.USE).
   std::deque<RequestRef> owed_;
   bool writing_ = false;
-  bool is_resting_ = false;  // reading is paused because a stream has no room
+  bool is_read_paused_ = false;  // reading is paused because a stream has no room
   ReplyParser parser_;
   Time heard_;  // when the node last responded, or when the wait for it began
   // The current read timeout: the connection is dropped if the node sends nothing for this long.

@@ -16,11 +16,11 @@ bool is_forgotten(const Status& status) { return status.reason() == Reason::kFor
 // Finds out whether an acquire or upgrade (`claim`) with an unknown outcome was granted, by reading
 // the locks that the owner holds now. Locks are reentrant, so holding a lock is no proof: an
 // acquire was granted only if the hold count exceeds `item.held`, the count before the request.
-Result<LockBackend::AcquireOutcome> LockBackend::fate_of(const AcquireRequest& claim,
-                                                         CallerKind asker) {
+Result<LockBackend::AcquireOutcome> LockBackend::outcome_of(const AcquireRequest& claim,
+                                                            CallerKind caller) {
   std::map<std::string, OwnerLocks::HeldLock> held;
   for (bool more = true; more;) {
-    Result<OwnerLocks> page = read_owner(held.empty() ? "" : held.rbegin()->first, asker);
+    Result<OwnerLocks> page = read_owner(held.empty() ? "" : held.rbegin()->first, caller);
     if (page.status().code() == Code::kNotFound) {
       return AcquireOutcome();
     }
@@ -31,15 +31,15 @@ Result<LockBackend::AcquireOutcome> LockBackend::fate_of(const AcquireRequest& c
     more = !page->held.empty();
     held.merge(page->held);
   }
-  AcquireOutcome fate;
+  AcquireOutcome outcome;
   for (const RequestedLock& item : claim.items) {
     const OwnerLocks::HeldLock& hold = held[item.name];
     if (claim.is_upgrade ? !hold.is_exclusive : hold.count <= item.held) {
       return AcquireOutcome();
     }
-    fate.token = std::max(fate.token, hold.token);
+    outcome.token = std::max(outcome.token, hold.token);
   }
-  return fate;
+  return outcome;
 }
 
 Status LockBackend::give_back(const ReleaseRequest& what) {
@@ -53,7 +53,7 @@ Status LockBackend::give_back(const ReleaseRequest& what) {
   uint64_t left = 0;
   std::string after;
   for (bool more = true; more;) {
-    const Result<OwnerLocks> page = read_owner(after, CallerKind::kSettler);
+    const Result<OwnerLocks> page = read_owner(after, CallerKind::kReleaser);
     RETURN_IF_ERROR(page);
     const auto found = page->held.find(what.name);
     if (found != page->held.end()) {
@@ -73,18 +73,18 @@ Result<uint64_t> LockBackend::resume(AcquireRequest& claim, client::LeaseClock::
   constexpr std::chrono::milliseconds kPause(50);
   for (;;) {
     const Duration left = Duration::nanos((end - client::LeaseClock::now()).count());
-    const Result<AcquireOutcome> fate = fate_of(claim, CallerKind::kSession);
-    if (fate.ok() && fate->token != 0) {
-      return fate->token;
+    const Result<AcquireOutcome> outcome = outcome_of(claim, CallerKind::kSession);
+    if (outcome.ok() && outcome->token != 0) {
+      return outcome->token;
     }
-    if (fate.ok() && left > Duration()) {
-      claim.begin(left, fate->ticket);
+    if (outcome.ok() && left > Duration()) {
+      claim.begin(left, outcome->ticket);
       return 0;
     }
-    if (fate.ok() && fate->ticket == 0) {
+    if (outcome.ok() && outcome->ticket == 0) {
       return Status(Code::kTimeout, "the lock did not become free in time");
     }
-    if (is_over() || (!fate.ok() && left <= Duration())) {
+    if (is_over() || (!outcome.ok() && left <= Duration())) {
       return Status(Code::kUnknownOutcome, "no node responded in time");
     }
     std::this_thread::sleep_for(kPause);

@@ -81,11 +81,11 @@ struct OwnerLocks {
 
 // CallerKind identifies who makes a call, which determines the call's timeout.
 // - kSession: the application.
-// - kKeeper: the background thread that renews the lease. It calls renew() and read_owner(),
+// - kRenewer: the background thread that renews the lease. It calls renew() and read_owner(),
 //   possibly while a kSession call is in progress.
-// - kSettler: the cleanup functions give_back() and resolve_claim(). They run on either thread, but
-//   never on both at once.
-enum class CallerKind : uint8_t { kSession, kKeeper, kSettler };
+// - kReleaser: the cleanup functions give_back() and resolve_claim(). They run on either thread,
+//   but never on both at once.
+enum class CallerKind : uint8_t { kSession, kRenewer, kReleaser };
 
 class LockBackend {
  public:
@@ -102,7 +102,7 @@ class LockBackend {
   // Returns one page of the owner's locks, starting after the lock named `after`. An empty page
   // means that there are no more.
   [[nodiscard]] virtual Result<OwnerLocks> read_owner(const std::string& after,
-                                                      CallerKind asker) = 0;
+                                                      CallerKind caller) = 0;
   virtual void close() = 0;
   // acquire() waits for the locks and returns the fencing token. It polls `is_over`, and gives up
   // when that returns true. The errors are:
@@ -130,12 +130,12 @@ class LockBackend {
  protected:
   [[nodiscard]] virtual Status send_back(const ReleaseRequest& what) = 0;
   // The outcome of a lock request. If the cluster has forgotten the request's idempotency key,
-  // fate_of() derives the outcome from the locks that the owner holds and waits for.
+  // outcome_of() derives the outcome from the locks that the owner holds and waits for.
   struct AcquireOutcome {
     uint64_t token = 0;   // 0: it was not granted
     uint64_t ticket = 0;  // the pending wait; 0 if none
   };
-  [[nodiscard]] Result<AcquireOutcome> fate_of(const AcquireRequest& claim, CallerKind asker);
+  [[nodiscard]] Result<AcquireOutcome> outcome_of(const AcquireRequest& claim, CallerKind caller);
   // Recovers a lock request whose idempotency key has expired in the cluster. Returns the fencing
   // token if the lock was granted. Otherwise returns 0 and prepares `claim` to be sent again, with
   // a new idempotency key and the remaining wait time. If the request is still queued, `claim` also
@@ -182,21 +182,21 @@ class VerbBackend : public LockBackend {
   }
   Result<uint64_t> renew() override {
     const auto broken = [](const lock::OwnerLease& owned) { return owned.broken; };
-    return send(lock::Renew{who()}, broken, CallerKind::kKeeper);
+    return send(lock::Renew{who()}, broken, CallerKind::kRenewer);
   }
   void close() override {
     (void)send(lock::CloseOwner{who()}, [](const lock::CloseResult&) { return true; });
   }
   Result<uint64_t> resolve_claim(const AcquireRequest& claim) override {
-    const Result<AcquireOutcome> fate = ask_again(claim);
-    RETURN_IF_ERROR(fate);
-    if (fate->ticket == 0) {
-      return fate->token;
+    const Result<AcquireOutcome> outcome = ask_again(claim);
+    RETURN_IF_ERROR(outcome);
+    if (outcome->ticket == 0) {
+      return outcome->token;
     }
-    const lock::Ticket ticket(fate->ticket);
-    const auto cancelled = [](const lock::CancelResult& said) { return said.cancelled; };
+    const lock::Ticket ticket(outcome->ticket);
+    const auto cancelled = [](const lock::CancelResult& response) { return response.cancelled; };
     const Result<bool> is_cancelled =
-        send(lock::Cancel{who(), ticket}, cancelled, CallerKind::kSettler);
+        send(lock::Cancel{who(), ticket}, cancelled, CallerKind::kReleaser);
     RETURN_IF_ERROR(is_cancelled);
     if (*is_cancelled) {
       return 0;
@@ -209,7 +209,7 @@ class VerbBackend : public LockBackend {
       }
       return wait.token.value();
     };
-    return send(lock::GetWait{who()}, token, CallerKind::kSettler);
+    return send(lock::GetWait{who()}, token, CallerKind::kReleaser);
   }
   Result<uint64_t> downgrade(const std::string& name) override {
     return send(lock::Downgrade{who(), name},
@@ -230,7 +230,7 @@ class VerbBackend : public LockBackend {
  protected:
   Status send_back(const ReleaseRequest& what) override {
     const auto left = [](const lock::ReleaseResult& released) { return released.left; };
-    return send(lock::Release{who(), what.name, what.count}, left, CallerKind::kSettler, what.once)
+    return send(lock::Release{who(), what.name, what.count}, left, CallerKind::kReleaser, what.once)
         .status();
   }
   [[nodiscard]] lock::OwnerRef who() const { return {domain_, owner_}; }
@@ -252,18 +252,18 @@ class VerbBackend : public LockBackend {
   // `background` flag, the cluster responds at once: with the fencing token if the lock was
   // granted, or with the request's ID (ticket) if it is still queued.
   Result<AcquireOutcome> ask_again(const AcquireRequest& claim) {
-    const auto fate_in = [](const lock::AcquireResult& said) {
-      return said.granted ? AcquireOutcome{.token = said.token.value()}
-                          : AcquireOutcome{.ticket = said.ticket.value()};
+    const auto outcome_in = [](const lock::AcquireResult& response) {
+      return response.granted ? AcquireOutcome{.token = response.token.value()}
+                              : AcquireOutcome{.ticket = response.ticket.value()};
     };
-    const Result<AcquireOutcome> fate = with_verb(claim, [&](auto verb) {
+    const Result<AcquireOutcome> outcome = with_verb(claim, [&](auto verb) {
       verb.background = true;
-      return send(verb, fate_in, CallerKind::kSettler, claim.once);
+      return send(verb, outcome_in, CallerKind::kReleaser, claim.once);
     });
-    if (is_forgotten(fate.status())) {
-      return fate_of(claim, CallerKind::kSettler);
+    if (is_forgotten(outcome.status())) {
+      return outcome_of(claim, CallerKind::kReleaser);
     }
-    return fate;
+    return outcome;
   }
 
   const lock::DomainId domain_;

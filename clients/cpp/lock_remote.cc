@@ -100,14 +100,14 @@ class RemoteBackend final : public locks::VerbBackend<RemoteBackend> {
   };
 
   template <class T, class V, class Take>
-  Result<T> call(const V& verb, locks::CallerKind asker, const locks::IdempotencyKey& once,
+  Result<T> call(const V& verb, locks::CallerKind caller, const locks::IdempotencyKey& once,
                  Take take) {
     const bool is_query = V::kVerb.http.starts_with("GET");
     const wire::RequestRef request = request_of(verb, is_query ? "" : once.key);
     request->begun = once.sent;
     // Use short timeouts for renewals and cleanup calls. If a node hangs, there must still be time
     // to renew the lease at another node.
-    if (asker != locks::CallerKind::kSession) {
+    if (caller != locks::CallerKind::kSession) {
       request->deadline = std::min(request->deadline, wire::after(lease_ / 3));
       request->silence_max = nanos(lease_ / 6);
     }

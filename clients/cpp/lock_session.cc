@@ -292,11 +292,11 @@ void LockSession::State::keep() {
   }
 }
 
-Result<LockSession::State::Tokens> LockSession::State::tokens(locks::CallerKind asker) {
+Result<LockSession::State::Tokens> LockSession::State::tokens(locks::CallerKind caller) {
   Tokens tokens;
   for (bool more = true; more;) {
     const Result<locks::OwnerLocks> page =
-        backend->read_owner(tokens.empty() ? "" : tokens.rbegin()->first, asker);
+        backend->read_owner(tokens.empty() ? "" : tokens.rbegin()->first, caller);
     RETURN_IF_ERROR(page);
     more = !page->held.empty();
     for (const auto& [name, hold] : page->held) {
@@ -314,7 +314,7 @@ bool LockSession::State::detect_broken(uint64_t broken) {
     return false;
   }
   const std::set<SessionGrants::Grant> asked = grants.all();
-  const Result<Tokens> held = tokens(locks::CallerKind::kKeeper);
+  const Result<Tokens> held = tokens(locks::CallerKind::kRenewer);
   if (!held.ok()) {
     return false;
   }

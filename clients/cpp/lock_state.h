@@ -136,7 +136,7 @@ struct LockSession::State {
   [[nodiscard]] bool detect_broken(uint64_t broken);
   // The tokens of all locks that the owner holds.
   using Tokens = std::map<std::string, uint64_t>;  // by name
-  [[nodiscard]] Result<Tokens> tokens(locks::CallerKind asker);
+  [[nodiscard]] Result<Tokens> tokens(locks::CallerKind caller);
   // Sends the lock releases that no node has confirmed yet. If some remain, returns false and wakes
   // the lease renewal thread to retry them.
   [[nodiscard]] bool pay();

@@ -356,7 +356,7 @@ KeyspaceInfo info_of(const kv::Keyspace& keyspace) {
           keyspace.settings.compress_above};
 }
 
-kv::Keyspaces::SettingsUpdate wishes_of(const KeyspaceOptions& options) {
+kv::Keyspaces::SettingsUpdate settings_update_of(const KeyspaceOptions& options) {
   return {options.keys_max, options.bytes_max, options.compress_above};
 }
 
@@ -490,13 +490,13 @@ Result<std::unique_ptr<Database>> Database::keyspace(std::string name) {
 
 Result<KeyspaceInfo> Database::create_keyspace(std::string name, KeyspaceOptions options) {
   return info_of(ask_keyspaces<kv::Keyspace>(*state_->host, [&](kv::Keyspaces& it, auto done) {
-    it.create({name, options.partitions, wishes_of(options)}, std::move(done));
+    it.create({name, options.partitions, settings_update_of(options)}, std::move(done));
   }));
 }
 
 Result<KeyspaceInfo> Database::change_keyspace(std::string name, KeyspaceOptions options) {
   return info_of(ask_keyspaces<kv::Keyspace>(*state_->host, [&](kv::Keyspaces& it, auto done) {
-    it.change(name, wishes_of(options), std::move(done));
+    it.change(name, settings_update_of(options), std::move(done));
   }));
 }
 

@@ -70,14 +70,14 @@ class EmbeddedBackend final : public locks::VerbBackend<EmbeddedBackend> {
  private:
   friend VerbBackend;
 
-  // Makes the call on the node's thread and waits for the result. Cleanup calls (kSettler) get a
+  // Makes the call on the node's thread and waits for the result. Cleanup calls (kReleaser) get a
   // short timeout, because they may come from the thread that renews the lease. If that thread were
   // blocked for long, the lease would expire.
   template <class T, class V, class Take>
-  Result<T> call(const V& verb, locks::CallerKind asker, const locks::IdempotencyKey& once,
+  Result<T> call(const V& verb, locks::CallerKind caller, const locks::IdempotencyKey& once,
                  Take take) {
     verb::CallOptions options;
-    if (asker == locks::CallerKind::kSettler) {
+    if (caller == locks::CallerKind::kReleaser) {
       options.timeout = timeout_;
     }
     if constexpr (!lock::Api::kIsQuery<V>) {

@@ -21,13 +21,13 @@ struct Said {
 
 Said say(ExitCode (*run)(const std::vector<std::string>&, Io&),
          const std::vector<std::string>& words) {
-  Said said;
+  Said response;
   Io io;
-  io.out = [&said](std::string_view text) { said.out += text; };
-  io.error = [&said](std::string_view text) { said.error += text; };
+  io.out = [&response](std::string_view text) { response.out += text; };
+  io.error = [&response](std::string_view text) { response.error += text; };
   io.read_input = [] { return std::string("{\"key\":\"a\",\"value\":\"1\"}\nnot json\n"); };
-  said.exit = run(words, io);
-  return said;
+  response.exit = run(words, io);
+  return response;
 }
 
 constexpr Flag kFlags[] = {{"--ttl", "DURATION", "t"}, {"--force", "", "f"}};
@@ -155,10 +155,10 @@ TEST(commands, a_usage_error_points_to_the_help) {
       {kv_main, {"rate-limit", "a", "--burst", "x"}, "--burst must be"},
   };
   for (const UsageRow& row : rows) {
-    const Said said = say(row.run, row.words);
-    EXPECT_EQ(said.exit, ExitCode::kUsage);
-    EXPECT_NE(said.error.find(row.error), std::string::npos) << said.error;
-    EXPECT_EQ(said.out, "");
+    const Said response = say(row.run, row.words);
+    EXPECT_EQ(response.exit, ExitCode::kUsage);
+    EXPECT_NE(response.error.find(row.error), std::string::npos) << response.error;
+    EXPECT_EQ(response.out, "");
   }
 }
 
@@ -171,17 +171,17 @@ TEST(commands, items_under_one_condition_must_fit_into_one_request) {
     file << "{\"key\":\"" << at << "\",\"value\":\"\"}\n";
   }
   file.close();
-  const Said said = say(kv_main, {"put-many", "--if-all-absent", "--file", path, "--node",
-                                  "127.0.0.1:1", "--timeout", "100ms"});
-  EXPECT_EQ(said.exit, ExitCode::kUsage);
-  EXPECT_NE(said.error.find("only the first 10000 of 10001 items fit"), std::string::npos)
-      << said.error;
+  const Said response = say(kv_main, {"put-many", "--if-all-absent", "--file", path, "--node",
+                                      "127.0.0.1:1", "--timeout", "100ms"});
+  EXPECT_EQ(response.exit, ExitCode::kUsage);
+  EXPECT_NE(response.error.find("only the first 10000 of 10001 items fit"), std::string::npos)
+      << response.error;
 }
 
 TEST(commands, the_error_for_a_missing_file_names_the_file) {
-  const Said said = say(kv_main, {"put", "k", "-f", "/nonexistent"});
-  EXPECT_EQ(said.exit, ExitCode::kRefused);
-  EXPECT_NE(said.error.find("cannot read /nonexistent"), std::string::npos) << said.error;
+  const Said response = say(kv_main, {"put", "k", "-f", "/nonexistent"});
+  EXPECT_EQ(response.exit, ExitCode::kRefused);
+  EXPECT_NE(response.error.find("cannot read /nonexistent"), std::string::npos) << response.error;
 }
 
 struct FileRow {
@@ -206,10 +206,10 @@ TEST(commands, a_directory_given_as_a_file_is_refused_before_any_request_is_sent
   for (const FileRow& row : rows) {
     std::vector<std::string> words = row.words;
     words.insert(words.end(), {"--node", "127.0.0.1:1", "--timeout", "1"});
-    const Said said = say(row.run, words);
-    EXPECT_EQ(said.exit, row.exit) << row.words[0] << ": " << said.error;
-    EXPECT_NE(said.error.find(directory + ": Is a directory"), std::string::npos)
-        << row.words[0] << ": " << said.error;
+    const Said response = say(row.run, words);
+    EXPECT_EQ(response.exit, row.exit) << row.words[0] << ": " << response.error;
+    EXPECT_NE(response.error.find(directory + ": Is a directory"), std::string::npos)
+        << row.words[0] << ": " << response.error;
   }
 }
 
@@ -253,9 +253,10 @@ TEST(completion, scripts_know_every_command_and_flag) {
 }
 
 TEST(commands, an_unreachable_cluster_is_reported_as_unavailable) {
-  const Said said = say(kv_main, {"put", "k", "v", "--node", "127.0.0.1:1", "--timeout", "1"});
-  EXPECT_EQ(said.exit, ExitCode::kUnavailable) << "nothing was sent, so nothing can have been done";
-  EXPECT_NE(said.error.find("cannot connect"), std::string::npos) << said.error;
+  const Said response = say(kv_main, {"put", "k", "v", "--node", "127.0.0.1:1", "--timeout", "1"});
+  EXPECT_EQ(response.exit, ExitCode::kUnavailable)
+      << "nothing was sent, so nothing can have been done";
+  EXPECT_NE(response.error.find("cannot connect"), std::string::npos) << response.error;
   const Said json = say(kv_main, {"get", "k", "--node", "127.0.0.1:1", "--timeout", "1", "--json"});
   EXPECT_NE(json.out.find("{\"error\":{\"code\":\"unavailable\""), std::string::npos) << json.out;
 }

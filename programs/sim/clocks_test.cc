@@ -38,14 +38,14 @@ class clocks : public ::testing::Test {
     EXPECT_TRUE(done);
   }
   bool is_there(NodeId at, const std::string& key) {
-    Status said(Code::kTimeout, "nothing was said");
+    Status response(Code::kTimeout, "nothing was said");
     all.frontend<KvFrontend>(at)->api().get(
-        {{}, key}, {}, [&said](const Result<kv::GetResult>& found, const state::AnswerOrigin&) {
-          said = found.status();
+        {{}, key}, {}, [&response](const Result<kv::GetResult>& found, const state::AnswerOrigin&) {
+          response = found.status();
         });
     run(Duration::millis(500));
-    EXPECT_TRUE(said.ok() || said.code() == Code::kNotFound) << said.to_string();
-    return said.ok();
+    EXPECT_TRUE(response.ok() || response.code() == Code::kNotFound) << response.to_string();
+    return response.ok();
   }
   void let_lead(NodeId id) {
     while (all.leader_of(kOnly) != id) {

@@ -83,7 +83,7 @@ TEST_F(cluster, a_node_that_loses_power_while_it_recovers_starts_again) {
       all.end(late, Cluster::CrashKind::kKill);
       ASSERT_TRUE(all.start(late)) << "after " << operations;
     }
-    ASSERT_EQ(all.complaint(), "") << "after " << operations;
+    ASSERT_EQ(all.first_violation(), "") << "after " << operations;
   }
 }
 

@@ -123,14 +123,14 @@ SafetyChecker::SafetyChecker(Cluster& cluster) : cluster_(cluster), world_(clust
       broken = promises_.note(from, to, frame);
     }
     if (!broken.empty()) {
-      breach(from, broken);
+      violation(from, broken);
     }
   });
 }
 
 void SafetyChecker::observe(NodeId id) {
   node::Node* const node = cluster_.node(id);
-  if (node == nullptr || !breach_.empty()) {
+  if (node == nullptr || !violation_.empty()) {
     return;
   }
   const IncarnationId life = cluster_.life(id);
@@ -169,7 +169,7 @@ void SafetyChecker::meet(NodeId id, const node::Group& group) {
   }
   const std::string forgotten = promises_.check(id, group.id(), group.raft());
   if (!forgotten.empty() && !cluster_.damaged(id)) {
-    breach(id, forgotten);
+    violation(id, forgotten);
   }
 }
 
@@ -435,14 +435,14 @@ uint64_t SafetyChecker::committed() const {
 }
 
 void SafetyChecker::report(NodeId id, const node::Group& group, const std::string& what) {
-  breach(id, "node " + std::to_string(id.value()) + " group " + std::to_string(group.id().value()) +
-                 ": " + what);
+  violation(id, "node " + std::to_string(id.value()) + " group " +
+                    std::to_string(group.id().value()) + ": " + what);
 }
 
-void SafetyChecker::breach(NodeId id, const std::string& what) {
-  if (breach_.empty()) {
-    breach_ = what;
-    world_.trace(id, "BREACH " + breach_);
+void SafetyChecker::violation(NodeId id, const std::string& what) {
+  if (violation_.empty()) {
+    violation_ = what;
+    world_.trace(id, "BREACH " + violation_);
     world_.stop();
   }
 }

@@ -78,7 +78,7 @@ class SafetyChecker {
   // Checks that the cluster has converged: each group has a leader, and all its members have
   // applied the same entries and have equal digests. Returns "" or the first difference.
   [[nodiscard]] std::string differences();
-  [[nodiscard]] const std::string& breach() const { return breach_; }
+  [[nodiscard]] const std::string& violation() const { return violation_; }
   [[nodiscard]] uint64_t committed() const;
 
  private:
@@ -118,7 +118,7 @@ class SafetyChecker {
   void check_digest(NodeId id, const node::Group& group, ObservedReplica& seen);
   void check_leader(NodeId id, const node::Group& group, const History& history);
   void check_leases(NodeId id, const node::Group& group);
-  void breach(NodeId id, const std::string& what);
+  void violation(NodeId id, const std::string& what);
   void report(NodeId id, const node::Group& group, const std::string& what);
   // The state of each running replica of a group, as text.
   [[nodiscard]] std::string replicas_of(GroupId id) const;
@@ -128,7 +128,7 @@ class SafetyChecker {
   std::map<GroupId, History> histories_;
   std::vector<std::vector<ObservedReplica>> seen_;  // by node, by group
   RaftPromises promises_;
-  std::string breach_;
+  std::string violation_;
 };
 
 }  // namespace quorate::sim

@@ -88,11 +88,11 @@ class Simulation {
     if (!broken().empty()) {
       return broken();
     }
-    const std::string story = store_.check() + commands_.check();
-    if (story.empty()) {
+    const std::string explanation = store_.check() + commands_.check();
+    if (explanation.empty()) {
       return registers_.check();
     }
-    return story;
+    return explanation;
   }
 
   void fill(Report& report) const {
@@ -190,15 +190,15 @@ class Simulation {
     if (!failure_.empty()) {
       return failure_;
     }
-    if (!observer_.breach().empty()) {
-      return observer_.breach();
+    if (!observer_.violation().empty()) {
+      return observer_.violation();
     }
     for (const ActiveWorkload& load : loads_) {
-      if (!load.workload.complaint().empty()) {
-        return load.workload.complaint();
+      if (!load.workload.first_violation().empty()) {
+        return load.workload.first_violation();
       }
     }
-    return cluster_.complaint();
+    return cluster_.first_violation();
   }
 
   const SimulationPlan& plan_;

@@ -245,7 +245,7 @@ Totals run_many(const std::vector<SimulationPlan>& plans, const RunnerOptions& o
     return {};
   }
   TotalsAccumulator sums;
-  WorkerPool crew(options, sums);
+  WorkerPool pool(options, sums);
   const bool is_gate = options.seeds == 0;
   uint64_t each = 0;
   for (const SimulationPlan* const plan : chosen) {
@@ -253,17 +253,17 @@ Totals run_many(const std::vector<SimulationPlan>& plans, const RunnerOptions& o
   }
   const uint64_t end = options.first + (is_gate ? each * chosen.size() : options.seeds);
   uint64_t next = options.first;
-  for (; next < end && !crew.is_over(); ++next) {
-    crew.begin(*chosen[next % chosen.size()], next);
+  for (; next < end && !pool.is_over(); ++next) {
+    pool.begin(*chosen[next % chosen.size()], next);
   }
-  crew.finish();
+  pool.finish();
   for (uint64_t round = 0; is_gate && round < kMoreRounds; ++round) {
     for (const SimulationPlan* const plan : chosen) {
       for (uint64_t i = 0; i < plan->reach_seeds && !sums.unreached(*plan).empty(); ++i) {
         // Run one seed at a time. Otherwise the seeds that are used would depend on which process
         // finishes first, and would not be reproducible.
-        crew.begin(*plan, next++);
-        crew.finish();
+        pool.begin(*plan, next++);
+        pool.finish();
       }
     }
   }

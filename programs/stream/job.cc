@@ -122,7 +122,7 @@ std::string describe(const kernel::Statement& query) {
 
 Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, OutputMode output,
                                        Cluster* cluster, std::unique_ptr<kernel::Engine> engine,
-                                       const ResourceLimits& allowance) {
+                                       const ResourceLimits& resources) {
   if (engine == nullptr) {
     auto opened = kernel::Engine::open();
     RETURN_IF_ERROR(opened);
@@ -130,11 +130,11 @@ Result<std::unique_ptr<Job>> Job::make(const std::vector<Script>& scripts, Outpu
   }
   auto job = std::make_unique<Job>();
   job->engine_ = std::move(engine);
-  job->allowance_ = allowance;
-  job->functions_ = std::make_unique<JobFunctions>(allowance.python, cluster);
+  job->resources_ = resources;
+  job->functions_ = std::make_unique<JobFunctions>(resources.python, cluster);
   RETURN_IF_ERROR(job->engine_->connect(*job->functions_));
-  if (allowance.memory_bytes > 0) {
-    RETURN_IF_ERROR(job->engine_->limit_memory(allowance.memory_bytes));
+  if (resources.memory_bytes > 0) {
+    RETURN_IF_ERROR(job->engine_->limit_memory(resources.memory_bytes));
   }
   job->output_ = output;
   job->cluster_ = cluster;
@@ -441,7 +441,7 @@ Status Job::run() {
   for (const ActiveQuery& query : running_) {
     RETURN_IF_ERROR(query.at(query.graph->begin()));
   }
-  return blame_memory(parts_ > 1 ? read_in_parts() : read_all());
+  return explain_out_of_memory(parts_ > 1 ? read_in_parts() : read_all());
 }
 
 Status Job::read_all() {
@@ -1166,7 +1166,7 @@ Time time_of(const std::vector<PartialResult>& partials, const std::string& tabl
 class Job::ThreadInstance final : public ReaderTask {
  public:
   static Result<std::unique_ptr<ReaderTask>> make(const Job& whole, const ReaderShare& share) {
-    auto job = Job::make(whole.scripts_, whole.output_, whole.cluster_, nullptr, whole.allowance_);
+    auto job = Job::make(whole.scripts_, whole.output_, whole.cluster_, nullptr, whole.resources_);
     RETURN_IF_ERROR(job);
     (*job)->share_ = share;
     (*job)->functions_->report_to(*whole.functions_);
@@ -1199,7 +1199,7 @@ class Job::ThreadInstance final : public ReaderTask {
     return true;
   }
 
-  Result<PartialResult> collect(const CollectRequest& order) override {
+  Result<PartialResult> collect(const CollectRequest& request) override {
     PartialResult partial;
     taken_ = job_->rows_read();
     for (auto& [name, feed] : job_->feeds_) {
@@ -1224,7 +1224,7 @@ class Job::ThreadInstance final : public ReaderTask {
       partial.queries.emplace_back(std::move(*state), std::move(*rows));
     }
     partial.work = job_->take_work();
-    RETURN_IF_ERROR(obey(order));
+    RETURN_IF_ERROR(obey(request));
     return partial;
   }
 
@@ -1238,14 +1238,14 @@ class Job::ThreadInstance final : public ReaderTask {
     return time == kernel::kEndOfTime ? Status::success() : feed.advance(time);
   }
 
-  Status obey(const CollectRequest& order) {
+  Status obey(const CollectRequest& request) {
     for (auto& [name, feed] : job_->feeds_) {
       if (feed.has_source()) {
-        for (const std::string& position : order.released.at(name)) {
+        for (const std::string& position : request.released.at(name)) {
           RETURN_IF_ERROR(feed.source().release(position));
         }
       }
-      RETURN_IF_ERROR(tell(feed, order.times.at(name)));
+      RETURN_IF_ERROR(tell(feed, request.times.at(name)));
     }
     return Status::success();
   }
@@ -1261,20 +1261,20 @@ Status Job::read_in_parts() {
   // two steps. Finish that window now: the downstream operators must receive all of its rows before
   // merge() passes them a newer watermark from the reader threads.
   RETURN_IF_ERROR(catch_up(nullptr));
-  CollectRequest order;
+  CollectRequest request;
   for (const auto& [name, feed] : feeds_) {
-    order.times[name] = feed.time();
-    order.released[name] = {};
+    request.times[name] = feed.time();
+    request.released[name] = {};
   }
   const auto parts = ReaderPool::start(
       parts_, [this](const ReaderShare& share) { return ThreadInstance::make(*this, share); });
   RETURN_IF_ERROR(parts);
   while (true) {
     const auto begin = std::chrono::steady_clock::now();
-    const auto partials = (*parts)->collect(order);
+    const auto partials = (*parts)->collect(request);
     RETURN_IF_ERROR(partials);
     RETURN_IF_ERROR(merge(*partials));
-    RETURN_IF_ERROR(tell_time(*partials, order));
+    RETURN_IF_ERROR(tell_time(*partials, request));
     if (has_ended() || is_done()) {
       return finish();
     }
@@ -1314,11 +1314,12 @@ Status Job::merge(const std::vector<PartialResult>& partials) {
 
 // Advances the watermarks. The main job must not get ahead of its reader threads, or it would close
 // windows for which they still accept rows. So the main job advances only to the watermarks that it
-// last sent to the readers in `order`. Then `order` is updated with the watermarks to send next.
-Status Job::tell_time(const std::vector<PartialResult>& partials, CollectRequest& order) {
+// last sent to the readers in `request`. Then `request` is updated with the watermarks to send
+// next.
+Status Job::tell_time(const std::vector<PartialResult>& partials, CollectRequest& request) {
   for (auto& [name, feed] : feeds_) {
     const Time reached = time_of(partials, name);
-    Time& told = order.times.at(name);
+    Time& told = request.times.at(name);
     if (reached == kernel::kEndOfTime) {
       RETURN_IF_ERROR(feed.advance(kernel::kEndOfTime));
     } else {
@@ -1327,7 +1328,7 @@ Status Job::tell_time(const std::vector<PartialResult>& partials, CollectRequest
     }
     // Tell the readers which input will never be replayed, so that they can release it. In a job
     // without checkpoints, this is all input that the main job has collected so far.
-    order.released.at(name) = barriers_ ? feed.take_released() : feed.positions();
+    request.released.at(name) = barriers_ ? feed.take_released() : feed.positions();
   }
   return Status::success();
 }
@@ -1428,7 +1429,7 @@ Status Job::check_memory() {
   return all > engine_->memory_limit() ? kernel::no_memory() : Status::success();
 }
 
-Status Job::blame_memory(const Status& status) const {
+Status Job::explain_out_of_memory(const Status& status) const {
   if (status.code() != Code::kResourceExhausted) {
     return status;
   }

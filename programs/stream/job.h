@@ -52,7 +52,7 @@ class Job {
   // one, which takes about 30 ms.
   [[nodiscard]] static Result<std::unique_ptr<Job>> make(
       const std::vector<Script>& scripts, OutputMode output, Cluster* cluster = nullptr,
-      std::unique_ptr<kernel::Engine> engine = nullptr, const ResourceLimits& allowance = {});
+      std::unique_ptr<kernel::Engine> engine = nullptr, const ResourceLimits& resources = {});
 
   // Sets the number of reader threads (parts.h). With 1, the thread that calls run() does the
   // reading. Must be called before run().
@@ -158,12 +158,13 @@ class Job {
   [[nodiscard]] Status check_memory();
   // If `status` is an out-of-memory error, extends its message to name the operator that uses the
   // most memory.
-  [[nodiscard]] Status blame_memory(const Status& status) const;
+  [[nodiscard]] Status explain_out_of_memory(const Status& status) const;
 
   // The next three functions run a job that has several reader threads (see parts.h).
   [[nodiscard]] Status read_in_parts();
   [[nodiscard]] Status merge(const std::vector<PartialResult>& partials);
-  [[nodiscard]] Status tell_time(const std::vector<PartialResult>& partials, CollectRequest& order);
+  [[nodiscard]] Status tell_time(const std::vector<PartialResult>& partials,
+                                 CollectRequest& request);
 
   // The next functions take and restore checkpoints.
   [[nodiscard]] Status barrier(bool is_last);
@@ -205,7 +206,7 @@ class Job {
   [[nodiscard]] std::vector<OperatorStats> take_work();
   [[nodiscard]] std::vector<PartitionLoad> slowest_partitions() const;
 
-  ResourceLimits allowance_;
+  ResourceLimits resources_;
   std::unique_ptr<JobFunctions> functions_;  // declared before engine_, which uses it
   std::unique_ptr<kernel::Engine> engine_;
   std::vector<Script> scripts_;

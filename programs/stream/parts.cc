@@ -43,18 +43,18 @@ ReaderPool::~ReaderPool() {
   }
 }
 
-Result<std::vector<PartialResult>> ReaderPool::collect(const CollectRequest& order) {
+Result<std::vector<PartialResult>> ReaderPool::collect(const CollectRequest& request) {
   std::vector<std::future<Result<PartialResult>>> answers;
   for (const auto& runner : runners_) {
     const std::lock_guard lock(runner->mutex);
     runner->answer = std::promise<Result<PartialResult>>();
     answers.push_back(runner->answer.get_future());
-    runner->order = &order;
+    runner->order = &request;
     runner->wake.notify_one();
   }
   std::vector<PartialResult> partials;
   Status status;
-  for (auto& answer : answers) {  // wait for all, even after a failure: they use `order`
+  for (auto& answer : answers) {  // wait for all, even after a failure: they use `request`
     Result<PartialResult> partial = answer.get();
     if (partial.ok()) {
       partials.push_back(std::move(*partial));
@@ -70,7 +70,7 @@ void ReaderPool::run(ReaderThread& runner, ReaderTask& part) {
   Status failure;
   bool has_work = true;
   while (true) {
-    const CollectRequest* order = nullptr;
+    const CollectRequest* request = nullptr;
     // Move the promise out of `runner` before fulfilling it. As soon as it is fulfilled, the next
     // collect() may overwrite runner.answer, possibly while set_value() is still running.
     std::promise<Result<PartialResult>> answer;
@@ -82,15 +82,15 @@ void ReaderPool::run(ReaderThread& runner, ReaderTask& part) {
       if (runner.is_stopping) {
         return;
       }
-      order = std::exchange(runner.order, nullptr);
-      if (order != nullptr) {
+      request = std::exchange(runner.order, nullptr);
+      if (request != nullptr) {
         answer = std::move(runner.answer);
       }
     }
-    if (order != nullptr) {
+    if (request != nullptr) {
       // Between calls of collect(), this thread runs work() and has no caller to report an error
       // to. Such an error is therefore returned by the next collect().
-      answer.set_value(failure.ok() ? part.collect(*order) : Result<PartialResult>(failure));
+      answer.set_value(failure.ok() ? part.collect(*request) : Result<PartialResult>(failure));
       has_work = true;
       continue;
     }

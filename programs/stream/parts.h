@@ -64,7 +64,7 @@ class ReaderTask {
   virtual ~ReaderTask() = default;
   // Reads one batch. Returns false if there is nothing to do until the next collect().
   [[nodiscard]] virtual Result<bool> work() = 0;
-  [[nodiscard]] virtual Result<PartialResult> collect(const CollectRequest& order) = 0;
+  [[nodiscard]] virtual Result<PartialResult> collect(const CollectRequest& request) = 0;
 };
 
 class ReaderPool {
@@ -77,7 +77,7 @@ class ReaderPool {
   ~ReaderPool();
 
   // Collects the state of all reader threads. If any of them has failed, returns its error.
-  [[nodiscard]] Result<std::vector<PartialResult>> collect(const CollectRequest& order);
+  [[nodiscard]] Result<std::vector<PartialResult>> collect(const CollectRequest& request);
 
  private:
   struct ReaderThread {

@@ -273,7 +273,7 @@ int start(const Command& command, const Options& options) {
     client = std::move(*connected);
     tables = std::make_unique<quorate::stream::ClusterTables>(*client, options.worker);
   }
-  const quorate::stream::ResourceLimits allowance{
+  const quorate::stream::ResourceLimits resources{
       .python = options.worker.python.empty() ? "python3" : options.worker.python,
       .memory_bytes = options.worker.memory_bytes};
   Job::OutputMode output = Job::OutputMode::kLines;
@@ -284,7 +284,7 @@ int start(const Command& command, const Options& options) {
   } else if (terminal) {
     output = Job::OutputMode::kTable;
   }
-  const auto job = Job::make(scripts, output, tables.get(), nullptr, allowance);
+  const auto job = Job::make(scripts, output, tables.get(), nullptr, resources);
   if (!job.ok()) {
     return fail(job.status());
   }

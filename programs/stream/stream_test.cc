@@ -213,7 +213,7 @@ TEST(Windows, a_window_emits_only_its_maximum_counts_if_a_join_drops_the_others)
     QueryInstance query(text);
     const auto& nodes = query.nodes();
     EXPECT_EQ(std::any_of(nodes.begin(), nodes.end(),
-                          [](const kernel::Node& node) { return node.greatest.has_value(); }),
+                          [](const kernel::Node& node) { return node.largest.has_value(); }),
               is_greatest)
         << text;
     for (int i = 0; i < 400; ++i) {

@@ -131,24 +131,24 @@ std::string digest_of_file(const std::string& path, uint64_t size) {
 }
 
 // Appends a chunk of a file to `out`, as "DIGEST OFFSET SIZE\n" followed by SIZE bytes.
-void put_piece(const FileChunk& piece, std::string& out) {
-  out.append(piece.digest).append(" ").append(std::to_string(piece.offset)).append(" ");
-  out.append(std::to_string(piece.bytes.size())).append("\n").append(piece.bytes);
+void put_piece(const FileChunk& chunk, std::string& out) {
+  out.append(chunk.digest).append(" ").append(std::to_string(chunk.offset)).append(" ");
+  out.append(std::to_string(chunk.bytes.size())).append("\n").append(chunk.bytes);
 }
 
-bool take_piece(std::string_view& bytes, FileChunk& piece) {
+bool take_piece(std::string_view& bytes, FileChunk& chunk) {
   const size_t end = bytes.find('\n');
   const std::string_view head = bytes.substr(0, end);
   const size_t first = head.find(' ');
   const size_t second = head.rfind(' ');
   size_t size = 0;
   if (end == std::string_view::npos || first == second || !is_digest(head.substr(0, first)) ||
-      !read_whole(head.substr(first + 1, second - first - 1), piece.offset) ||
+      !read_whole(head.substr(first + 1, second - first - 1), chunk.offset) ||
       !read_whole(head.substr(second + 1), size) || size > bytes.size() - end - 1) {
     return false;
   }
-  piece.digest = head.substr(0, first);
-  piece.bytes = bytes.substr(end + 1, size);
+  chunk.digest = head.substr(0, first);
+  chunk.bytes = bytes.substr(end + 1, size);
   bytes.remove_prefix(end + 1 + size);
   return true;
 }

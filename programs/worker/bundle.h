@@ -44,8 +44,8 @@ struct FileChunk {
   uint64_t offset = 0;
   std::string_view bytes;
 };
-void put_piece(const FileChunk& piece, std::string& out);
+void put_piece(const FileChunk& chunk, std::string& out);
 // Parses the first piece and removes it from `bytes`. Returns false if there is no valid piece.
-[[nodiscard]] bool take_piece(std::string_view& bytes, FileChunk& piece);
+[[nodiscard]] bool take_piece(std::string_view& bytes, FileChunk& chunk);
 
 }  // namespace quorate::worker

@@ -102,14 +102,14 @@ verbs::Submit::Task declared_task(const NewTask& task) {
   return given;
 }
 
-Result<LeasedTasks> leases_of(const Result<client::DecodedResponse<verbs::LeaseResult>>& said) {
-  RETURN_IF_ERROR(said);
-  LeasedTasks taken = {.leases = {}, .shared = {}, .last = said->last.value()};
-  for (const verbs::Lease& lease : said->tasks) {
+Result<LeasedTasks> leases_of(const Result<client::DecodedResponse<verbs::LeaseResult>>& response) {
+  RETURN_IF_ERROR(response);
+  LeasedTasks taken = {.leases = {}, .shared = {}, .last = response->last.value()};
+  for (const verbs::Lease& lease : response->tasks) {
     taken.leases.push_back({text_of(lease.attempt), std::string(lease.name),
                             std::string(lease.payload), lease.tries, lease.time_limit});
   }
-  for (const verbs::LeaseResult::Run& run : said->runs) {
+  for (const verbs::LeaseResult::Run& run : response->runs) {
     taken.shared[std::to_string(run.run.value())] = run.shared;
   }
   return taken;
@@ -217,28 +217,29 @@ client::ResponseOrError<V> TaskClient::wait(const V& verb, Duration wait) {
     waited_ = wait;
   }
   const client::Call how = {.idempotent = true, .reads = true, .waits = true, .is_over = is_over_};
-  client::ResponseOrError<V> said = client::ask(*waiting_, verb, how, client::waiting_for(wait));
+  client::ResponseOrError<V> response =
+      client::ask(*waiting_, verb, how, client::waiting_for(wait));
   // After a failure, send the next poll to another node. The node that failed may be hanging with
   // its connections still open.
-  if (!said.ok()) {
+  if (!response.ok()) {
     waiting_.reset();
     std::rotate(options_.nodes.begin(), options_.nodes.begin() + 1, options_.nodes.end());
   }
-  return said;
+  return response;
 }
 
 Result<uint64_t> TaskClient::register_worker(const WorkerOffer& offer) {
-  const auto said = ask(verbs::Register{.worker = offer.name,
-                                        .pool = offer.pool,
-                                        .cpu = offer.cpu,
-                                        .memory = offer.memory,
-                                        .slots = declared_slots(offer.slots),
-                                        .labels = {offer.labels.begin(), offer.labels.end()},
-                                        .lease = offer.lease,
-                                        .address = offer.address},
-                        client::with_key());
-  RETURN_IF_ERROR(said);
-  return said->instance.value();
+  const auto response = ask(verbs::Register{.worker = offer.name,
+                                            .pool = offer.pool,
+                                            .cpu = offer.cpu,
+                                            .memory = offer.memory,
+                                            .slots = declared_slots(offer.slots),
+                                            .labels = {offer.labels.begin(), offer.labels.end()},
+                                            .lease = offer.lease,
+                                            .address = offer.address},
+                            client::with_key());
+  RETURN_IF_ERROR(response);
+  return response->instance.value();
 }
 
 Result<LeasedTasks> TaskClient::lease_tasks(const WorkerOffer& offer, uint64_t instance,
@@ -262,12 +263,13 @@ Result<LeasedTasks> TaskClient::next(const WorkerOffer& offer, uint64_t instance
       verbs::FetchLeases{offer.name, offer.pool, Sequence(instance), Sequence(after)}, wait));
 }
 
-Result<verbs::HeartbeatResult> TaskClient::beat(const WorkerOffer& offer, uint64_t instance,
-                                                const std::vector<std::string>& held) {
-  const auto said =
+Result<verbs::HeartbeatResult> TaskClient::send_heartbeat(const WorkerOffer& offer,
+                                                          uint64_t instance,
+                                                          const std::vector<std::string>& held) {
+  const auto response =
       ask(verbs::Heartbeat{offer.name, offer.pool, Sequence(instance), attempts_named(held)});
-  RETURN_IF_ERROR(said);
-  return verbs::HeartbeatResult(*said);
+  RETURN_IF_ERROR(response);
+  return verbs::HeartbeatResult(*response);
 }
 
 Status TaskClient::report(const std::string& pool, const std::vector<TaskResult>& results) {

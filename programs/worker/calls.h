@@ -141,8 +141,9 @@ class TaskClient {
   // from the previous call of lease_tasks() or next().
   [[nodiscard]] Result<LeasedTasks> next(const WorkerOffer& offer, uint64_t instance,
                                          uint64_t after, Duration wait);
-  [[nodiscard]] Result<verbs::HeartbeatResult> beat(const WorkerOffer& offer, uint64_t instance,
-                                                    const std::vector<std::string>& held);
+  [[nodiscard]] Result<verbs::HeartbeatResult> send_heartbeat(const WorkerOffer& offer,
+                                                              uint64_t instance,
+                                                              const std::vector<std::string>& held);
   [[nodiscard]] Status report(const std::string& pool, const std::vector<TaskResult>& results);
   // Hands attempts back to the cluster without a result, so that their tasks can be reassigned. If
   // the worker cannot run such tasks at all (for example, pytest does not start), `why_unfit` gives

@@ -106,7 +106,7 @@ FileSender::~FileSender() {
     ends_ = true;
     ended_.notify_all();
   }
-  hangup_.hang_up();
+  canceller_.hang_up();
   for (std::thread& thread : threads_) {
     thread.join();
   }
@@ -130,7 +130,7 @@ SessionResults FileSender::end_sessions() {
   // sessions in parallel.
   std::vector<PskStream> workers;
   for (const std::string& address : addresses) {
-    Result<PskStream> worker = PskStream::connect(address, run_, key_, kForSessions, &hangup_);
+    Result<PskStream> worker = PskStream::connect(address, run_, key_, kForSessions, &canceller_);
     if (worker.ok() && worker->send("end")) {
       workers.push_back(std::move(*worker));
     }
@@ -163,7 +163,7 @@ void FileSender::collect(ArtifactCollector& collector) {
   const std::string run = run_;
   for (const std::string& address : addresses) {
     lock.unlock();
-    const Result<PskStream> worker = PskStream::connect(address, run, key_, kForFiles, &hangup_);
+    const Result<PskStream> worker = PskStream::connect(address, run, key_, kForFiles, &canceller_);
     const Status status = worker.ok() ? collector.fetch(*worker) : worker.status();
     lock.lock();
     if (!status.ok()) {
@@ -221,7 +221,8 @@ void FileSender::forget(const Files& files) {
 }
 
 Status FileSender::send(const std::string& address, const std::string& run) {
-  const Result<PskStream> worker = PskStream::connect(address, run, key_, kWorkerTimeout, &hangup_);
+  const Result<PskStream> worker =
+      PskStream::connect(address, run, key_, kWorkerTimeout, &canceller_);
   RETURN_IF_ERROR(worker);
   const Result<std::string> wish = worker->ask("wanted");
   if (!wish.ok() || *wish != "yes") {

@@ -92,7 +92,7 @@ class FileSender {
 
   const std::string key_;
   const std::function<Result<Bundle>()> list_;
-  SocketCanceller hangup_;
+  SocketCanceller canceller_;
   std::mutex listing_;  // guards files_; held while the files are listed
   Files files_;
   std::mutex mutex_;  // guards everything below

@@ -67,12 +67,12 @@ bool show(const fs::path& entry, const fs::path& copy) {
 // Bind-mounts place.contents at place.path. If that path does not exist, we may lack the permission
 // to create it. The workaround is to mount a writable tmpfs over the nearest existing parent
 // directory, with that directory's entries bind-mounted into it, and to create the path there.
-bool cover(const MountPoint& place, const std::string& scratch) {
+bool cover(const MountPoint& mount_point, const std::string& scratch) {
   std::error_code error;
-  if (fs::is_directory(place.path, error)) {
-    return show_at(place.contents, place.path);
+  if (fs::is_directory(mount_point.path, error)) {
+    return show_at(mount_point.contents, mount_point.path);
   }
-  fs::path parent = fs::path(place.path).parent_path();
+  fs::path parent = fs::path(mount_point.path).parent_path();
   while (!fs::is_directory(parent, error)) {
     parent = parent.parent_path();
   }
@@ -89,9 +89,9 @@ bool cover(const MountPoint& place, const std::string& scratch) {
       return false;
     }
   }
-  const std::string target = scratch / fs::path(place.path).lexically_relative(parent);
+  const std::string target = scratch / fs::path(mount_point.path).lexically_relative(parent);
   fs::create_directories(target, error);
-  if (!show_at(place.contents, target) || chdir(scratch.c_str()) != 0 ||
+  if (!show_at(mount_point.contents, target) || chdir(scratch.c_str()) != 0 ||
       mount(scratch.c_str(), parent.c_str(), nullptr, MS_MOVE, nullptr) != 0) {
     return false;
   }
@@ -166,9 +166,9 @@ Result<std::vector<runner::Descriptor>> make_view(const std::vector<MountPoint>&
 
 std::string own_path(const std::vector<MountPoint>& places, const std::string& path) {
   const std::string normal = fs::path(path).lexically_normal();
-  for (const MountPoint& place : places) {
-    if (normal == place.path || normal.starts_with(place.path + "/")) {
-      return place.contents + normal.substr(place.path.size());
+  for (const MountPoint& mount_point : places) {
+    if (normal == mount_point.path || normal.starts_with(mount_point.path + "/")) {
+      return mount_point.contents + normal.substr(mount_point.path.size());
     }
   }
   return path;
@@ -367,7 +367,7 @@ std::string UploadedInputs::read(const std::string& run, const std::string& path
 
 // Records that the run's client has just sent something, which restarts the upload timeout. Returns
 // false if the run is unknown or is not waiting for files.
-bool UploadedInputs::hear(const std::string& name) {
+bool UploadedInputs::note_upload_activity(const std::string& name) {
   const std::lock_guard lock(mutex_);
   const auto found = runs_.find(name);
   if (found == runs_.end() || found->second.state != State::kMissing) {
@@ -383,7 +383,7 @@ Result<std::vector<std::string>> UploadedInputs::take_list(const std::string& na
   RETURN_IF_ERROR(bundle);
   const std::lock_guard lock(receiving_);
   std::erase_if(uploads_, [this](const auto& each) { return key_of(each.first).empty(); });
-  if (!hear(name)) {
+  if (!note_upload_activity(name)) {
     return nobody_waits();
   }
   Upload& upload = uploads_[name];
@@ -413,14 +413,14 @@ Result<std::vector<std::string>> UploadedInputs::take_list(const std::string& na
 Status UploadedInputs::take_contents(const std::string& name, std::string_view pieces) {
   const std::lock_guard lock(receiving_);
   while (!pieces.empty()) {
-    FileChunk piece;
-    if (!hear(name) || !uploads_.contains(name)) {
+    FileChunk chunk;
+    if (!note_upload_activity(name) || !uploads_.contains(name)) {
       return nobody_waits();
     }
-    if (!take_piece(pieces, piece)) {
+    if (!take_piece(pieces, chunk)) {
       return wrong("a file chunk must be a line \"DIGEST OFFSET SIZE\" followed by SIZE bytes");
     }
-    RETURN_IF_ERROR(store_piece(name, piece));
+    RETURN_IF_ERROR(store_piece(name, chunk));
   }
   const auto upload = uploads_.find(name);
   if (upload != uploads_.end() && upload->second.missing.empty()) {
@@ -429,15 +429,15 @@ Status UploadedInputs::take_contents(const std::string& name, std::string_view p
   return Status::success();
 }
 
-Status UploadedInputs::store_piece(const std::string& name, const FileChunk& piece) {
+Status UploadedInputs::store_piece(const std::string& name, const FileChunk& chunk) {
   std::map<std::string, uint64_t>& all = uploads_[name].missing;
-  const auto missing = all.find(std::string(piece.digest));
+  const auto missing = all.find(std::string(chunk.digest));
   if (missing == all.end()) {
     return Status::success();  // this file is already complete, or was never requested
   }
-  const std::string part = path_of(piece.digest) + "." + name;
+  const std::string part = path_of(chunk.digest) + "." + name;
   std::error_code error;
-  if (!write_at(part, piece.offset, piece.bytes)) {
+  if (!write_at(part, chunk.offset, chunk.bytes)) {
     const std::string why = std::strerror(errno);
     fs::remove(part, error);
     uploads_.erase(name);
@@ -446,14 +446,14 @@ Status UploadedInputs::store_piece(const std::string& name, const FileChunk& pie
     set_view(name, full);
     return full;
   }
-  if (piece.offset + piece.bytes.size() < missing->second) {
+  if (chunk.offset + chunk.bytes.size() < missing->second) {
     return Status::success();
   }
-  if (digest_of_file(part) != piece.digest) {
+  if (digest_of_file(part) != chunk.digest) {
     fs::remove(part, error);
-    return refuse_changed(name, piece.digest);
+    return refuse_changed(name, chunk.digest);
   }
-  fs::rename(part, path_of(piece.digest), error);
+  fs::rename(part, path_of(chunk.digest), error);
   all.erase(missing);
   return Status::success();
 }
@@ -467,13 +467,13 @@ Status UploadedInputs::refuse_changed(const std::string& name, std::string_view 
                                  [&](const auto& each) { return each.digest == digest; });
   const Status changed =
       wrong((file == files.end() ? "a file" : file->path) + " has changed while it was sent");
-  bool is_hopeless = false;
+  bool is_fatal = false;
   {
     const std::lock_guard lock(mutex_);
     const auto run = runs_.find(name);
-    is_hopeless = run != runs_.end() && ++run->second.changes >= kChangesMax;
+    is_fatal = run != runs_.end() && ++run->second.changes >= kChangesMax;
   }
-  if (is_hopeless) {
+  if (is_fatal) {
     set_view(name, changed);
   }
   return changed;

@@ -115,8 +115,8 @@ class UploadedInputs {
   [[nodiscard]] std::string path_of(std::string_view digest) const;
   [[nodiscard]] bool has_contents(const std::string& digest);
   [[nodiscard]] std::string tree_of(const std::string& run) const { return trees_ + "/" + run; }
-  [[nodiscard]] bool hear(const std::string& run);
-  [[nodiscard]] Status store_piece(const std::string& run, const FileChunk& piece);
+  [[nodiscard]] bool note_upload_activity(const std::string& run);
+  [[nodiscard]] Status store_piece(const std::string& run, const FileChunk& chunk);
   [[nodiscard]] Status refuse_changed(const std::string& name, std::string_view digest);
   void finish(const std::string& name, const Bundle& bundle);
   // Stores the namespaces in which the run's files are mounted, and marks the files as ready. If

@@ -155,8 +155,8 @@ namespace {
 constexpr Duration kTakeWait = Duration::seconds(20);
 // The heartbeat interval while tasks run. Cancellations arrive in heartbeat responses, so this
 // bounds their delay.
-constexpr Duration kBeatWithTasks = Duration::millis(500);
-constexpr int kBeatsPerLease = 3;
+constexpr Duration kBusyHeartbeatInterval = Duration::millis(500);
+constexpr int kHeartbeatsPerLease = 3;
 constexpr Duration kPause = Duration::millis(200);  // after a call that failed
 constexpr size_t kReportMax = 1'000;
 constexpr size_t kReportBytesMax = 4 * 1024 * 1024;
@@ -215,7 +215,7 @@ Status ClusterLink::start() {
   }
   RETURN_IF_ERROR(status);
   threads_.emplace_back([this] { take_all(); });
-  threads_.emplace_back([this] { beat_all(); });
+  threads_.emplace_back([this] { send_all_heartbeats(); });
   threads_.emplace_back([this] { report_all(); });
   return Status::success();
 }
@@ -352,7 +352,7 @@ bool ClusterLink::was_replaced() {
 
 // Handles the status of a call, and registers again if the cluster no longer knows the worker.
 // Returns true if the caller can continue without a pause.
-bool ClusterLink::handle_trouble(TaskClient& calls, uint64_t instance, const Status& status) {
+bool ClusterLink::handle_failure(TaskClient& calls, uint64_t instance, const Status& status) {
   if (status.ok()) {
     const std::lock_guard lock(mutex_);
     if (std::exchange(is_away_, false)) {
@@ -405,12 +405,12 @@ void ClusterLink::take_all() {
       // at once: lease_tasks() sends the list of attempts that we hold, and the cluster takes back
       // any of our leases that are not on that list.
       if (taken.status().code() != Code::kUnknownOutcome &&
-          !handle_trouble(calls, instance, taken.status())) {
+          !handle_failure(calls, instance, taken.status())) {
         pause(kPause);
       }
       continue;
     }
-    (void)handle_trouble(calls, instance, Status());
+    (void)handle_failure(calls, instance, Status());
     // After a long poll that returned no tasks, clear `last` to resynchronize: the next iteration
     // then tells the cluster again which attempts this worker holds.
     if (last && taken->leases.empty()) {
@@ -458,10 +458,10 @@ void ClusterLink::take_no_more(uint64_t number) {
 // that it cancels. The worker then reports the attempt as lost right away, and adds it to stopped_
 // so that it does not start when it arrives.
 // REQUIRES: mutex_ is held, and `held` is sorted.
-void ClusterLink::take_orders(const verbs::HeartbeatResult& beaten,
+void ClusterLink::take_orders(const verbs::HeartbeatResult& heartbeat_result,
                               const std::vector<std::string>& held) {
   std::vector<std::string> unknown;
-  for (const verbs::Attempt& order : beaten.stop) {
+  for (const verbs::Attempt& order : heartbeat_result.stop) {
     const std::string attempt = text_of(order);
     const bool is_known =
         std::binary_search(held.begin(), held.end(), attempt) || held_.contains(attempt);
@@ -474,28 +474,30 @@ void ClusterLink::take_orders(const verbs::HeartbeatResult& beaten,
   for (const std::string& attempt : unknown) {
     results_.push_back({.attempt = attempt, .outcome = runner::Outcome::kLost});
   }
-  if (!beaten.stop.empty()) {
+  if (!heartbeat_result.stop.empty()) {
     has_results_.notify_all();
     wake_up();
   }
 }
 
-void ClusterLink::beat_all() {
+void ClusterLink::send_all_heartbeats() {
   TaskClient calls(options_);
-  const Duration usual = offer_.lease / kBeatsPerLease;
+  const Duration usual = offer_.lease / kHeartbeatsPerLease;
   std::unique_lock lock(mutex_);
   while (!ends_) {
     const uint64_t instance = instance_;
     const std::vector<std::string> held(held_.begin(), held_.end());
     lock.unlock();
-    const Result<verbs::HeartbeatResult> beaten = calls.beat(offer_, instance, held);
-    (void)handle_trouble(calls, instance, beaten.ok() ? Status() : beaten.status());
+    const Result<verbs::HeartbeatResult> heartbeat_result =
+        calls.send_heartbeat(offer_, instance, held);
+    (void)handle_failure(calls, instance,
+                         heartbeat_result.ok() ? Status() : heartbeat_result.status());
     lock.lock();
-    if (beaten.ok()) {
+    if (heartbeat_result.ok()) {
       heard_at_ = runner::ProcessPool::now();
     }
-    if (beaten.ok()) {
-      take_orders(*beaten, held);
+    if (heartbeat_result.ok()) {
+      take_orders(*heartbeat_result, held);
     }
     // While the worker has tasks, it sends heartbeats more often, because the responses carry
     // cancellations. A task that arrives at an idle worker does not trigger a heartbeat at once.
@@ -504,7 +506,8 @@ void ClusterLink::beat_all() {
       changed_.wait_for(lock, in_nanos(usual), [&] { return ends_ || !held_.empty(); });
     }
     if (!held_.empty()) {
-      changed_.wait_for(lock, in_nanos(std::min(usual, kBeatWithTasks)), [&] { return ends_; });
+      changed_.wait_for(lock, in_nanos(std::min(usual, kBusyHeartbeatInterval)),
+                        [&] { return ends_; });
     }
   }
 }
@@ -558,7 +561,7 @@ bool ClusterLink::has_ended() const {
 void ClusterLink::send(TaskClient& calls, const std::vector<TaskResult>& results) {
   Status status = calls.report(offer_.pool, results);
   while (!status.ok() && may_pass(status)) {
-    (void)handle_trouble(calls, 0, status);
+    (void)handle_failure(calls, 0, status);
     pause(kPause);
     if (has_ended()) {
       return;

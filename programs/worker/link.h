@@ -110,11 +110,12 @@ class ClusterLink {
   void take_all();
   void accept(LeasedTasks taken);
   void take_no_more(uint64_t number);
-  void take_orders(const verbs::HeartbeatResult& beaten, const std::vector<std::string>& held);
-  void beat_all();
+  void take_orders(const verbs::HeartbeatResult& heartbeat_result,
+                   const std::vector<std::string>& held);
+  void send_all_heartbeats();
   void report_all();
   [[nodiscard]] Status register_again(TaskClient& calls, uint64_t known);
-  [[nodiscard]] bool handle_trouble(TaskClient& calls, uint64_t instance, const Status& status);
+  [[nodiscard]] bool handle_failure(TaskClient& calls, uint64_t instance, const Status& status);
   [[nodiscard]] bool was_replaced();
   void pause(Duration duration);
   [[nodiscard]] bool has_ended() const;

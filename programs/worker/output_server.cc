@@ -291,7 +291,7 @@ void OutputServer::accept_all() {
     if (!connection.is_open()) {
       continue;
     }
-    const uint64_t number = add_stranger(connection.get());
+    const uint64_t number = add_unauthenticated(connection.get());
     ++threads_;
     std::thread([this, number, held = std::move(connection)]() mutable {
       serve(std::move(held), number);
@@ -303,7 +303,7 @@ void OutputServer::accept_all() {
 // Registers a connection that has not authenticated yet. If there are too many, the oldest is
 // closed. Idle connections therefore cannot lock out a real client, which authenticates long before
 // its connection becomes the oldest.
-uint64_t OutputServer::add_stranger(int socket) {
+uint64_t OutputServer::add_unauthenticated(int socket) {
   const std::lock_guard lock(mutex_);
   if (strangers_.size() >= kStrangersMax) {
     (void)shutdown(strangers_.begin()->second.get(), SHUT_RDWR);

@@ -96,7 +96,7 @@ class OutputServer {
   OutputServer(runner::Descriptor listener, std::string address, OutputStore& outputs,
                UploadedInputs& inputs, PytestSessions& sessions);
   void accept_all();
-  [[nodiscard]] uint64_t add_stranger(int socket);
+  [[nodiscard]] uint64_t add_unauthenticated(int socket);
   void serve(runner::Descriptor connection, uint64_t number);
   void serve(const PskStream& client);
   [[nodiscard]] std::string key_of(const std::string& run) const;

@@ -278,7 +278,7 @@ inline constexpr uint64_t kWalBatchBytesMax = 16 * 1024 * 1024;
 // The approximate maximum number of bytes that one flush of the write-ahead log copies for
 // compaction, so that no flush takes long. Compaction frees an old segment by copying its live
 // records to the end of the log.
-inline constexpr uint64_t kWalUpkeepBytesMax = 256 * 1024;
+inline constexpr uint64_t kWalMaintenanceBytesMax = 256 * 1024;
 
 // The maximum size of a snapshot's header. The header holds the group's configuration.
 inline constexpr size_t kSnapshotHeaderBytesMax = 1024 * 1024;

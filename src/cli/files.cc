@@ -13,13 +13,13 @@ namespace {
 
 constexpr size_t kPieceBytes = 64 * 1024;
 
-bool is_weather(int error) {
+bool is_environment_error(int error) {
   return error == ENOSPC || error == EDQUOT || error == EIO || error == EMFILE || error == ENFILE;
 }
 
 Status read_error(const std::string& path) {
   const std::string what = path == "-" ? "standard input" : path;
-  return Status(is_weather(errno) ? Code::kUnavailable : Code::kNotFound,
+  return Status(is_environment_error(errno) ? Code::kUnavailable : Code::kNotFound,
                 "cannot read " + what + ": " + std::strerror(errno));
 }
 
@@ -127,7 +127,7 @@ Status NewFile::finish() {
 }
 
 Status write_error(const std::string& path) {
-  return Status(is_weather(errno) ? Code::kUnavailable : Code::kInvalidArgument,
+  return Status(is_environment_error(errno) ? Code::kUnavailable : Code::kInvalidArgument,
                 "cannot write " + path + ": " + std::strerror(errno));
 }
 

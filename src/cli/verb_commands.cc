@@ -291,7 +291,7 @@ Flag flag_for(const FieldInfo& field, std::deque<std::string>& texts) {
           texts.emplace_back(without_stop(field.rule->text))};
 }
 
-std::string said_of(const verb::Verb& verb, const json::object& answer) {
+std::string summary_text_of(const verb::Verb& verb, const json::object& answer) {
   if (verb.said.empty()) {
     return list_fields(answer);
   }
@@ -306,8 +306,8 @@ ExitCode run_verb(const VerbCommand& command, Session& session) {
   const verb::Verb& verb = command.verb->verb;
   const Result<client::Answer> answer =
       command.verb->is_query ? session.call(std::move(call)) : session.write(std::move(call));
-  const ExitCode exit =
-      show(session, answer, [&verb](const json::object& said) { return said_of(verb, said); });
+  const ExitCode exit = show(
+      session, answer, [&verb](const json::object& said) { return summary_text_of(verb, said); });
   const bool has_undone = tell_undone(verb, object_of(answer), session);
   return exit == ExitCode::kDone && has_undone ? ExitCode::kRefused : exit;
 }

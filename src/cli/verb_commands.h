@@ -32,6 +32,7 @@ namespace quorate::cli {
 [[nodiscard]] Flag flag_for(const verb::FieldInfo& field, std::deque<std::string>& texts);
 // Formats a response for people, with the verb's template (Verb::said). Without a template, it
 // lists the fields.
-[[nodiscard]] std::string said_of(const verb::Verb& verb, const boost::json::object& answer);
+[[nodiscard]] std::string summary_text_of(const verb::Verb& verb,
+                                          const boost::json::object& answer);
 
 }  // namespace quorate::cli

@@ -263,7 +263,7 @@ HomeStore::WriteReadiness HomeStore::check(GroupId group, const HomeRequest& req
         return WriteReadiness::kRefused;
       }
       return is_claimed ? busy : WriteReadiness::kReady;
-    case Step::kSeize: {
+    case Step::kForceClaim: {
       const bool is_own = is_claimed && request.condition == HomeRequest::Condition::kNumber &&
                           request.number == item->claim;
       if (is_claimed && !is_own && !is_loading) {
@@ -422,11 +422,12 @@ bool HomeStore::may_be_duplicate(GroupId id, const HomeRequest& request, Stamp n
 }
 
 // Records the result of a write that has an idempotency key, so that retries can be deduplicated.
-// Requests that only lock a key are not recorded, except kSeize. Its sender goes on to write to the
-// backing store, and this node may never learn the outcome. So a kSeize is recorded as "in doubt".
+// Requests that only lock a key are not recorded, except kForceClaim. Its sender goes on to write
+// to the backing store, and this node may never learn the outcome. So a kForceClaim is recorded as
+// "in doubt".
 void HomeStore::remember(GroupId id, const HomeRequest& request, const HomeAnswer& answer,
                          Stamp now) {
-  const bool is_in_doubt = request.verb == Step::kSeize;
+  const bool is_in_doubt = request.verb == Step::kForceClaim;
   if (request.once.key.none() || (request.claims() && !is_in_doubt)) {
     return;
   }
@@ -451,7 +452,7 @@ void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, 
     item.claim = number;
     item.claimed_until = now + request.ttl;
     if (!item.is_dirty) {
-      item.is_put_aside = request.verb == Step::kSeize && item.has_value(now);
+      item.is_put_aside = request.verb == Step::kForceClaim && item.has_value(now);
       item.state = request.verb == Step::kLoad ? Known::kAbsent : Known::kUnknown;
       if (!item.is_put_aside) {
         item.answer = std::string();
@@ -465,8 +466,8 @@ void HomeStore::change(Item& item, const HomeRequest& request, uint64_t number, 
   const bool is_restored =
       std::exchange(item.is_put_aside, false) && request.verb == Step::kRestore;
   if (request.verb == Step::kRestore || (request.verb == Step::kRemove && was_claim)) {
-    // The request only unlocks the key. kSeize hides the cached value while its sender writes to
-    // the backing store; kRestore makes that value visible again.
+    // The request only unlocks the key. kForceClaim hides the cached value while its sender writes
+    // to the backing store; kRestore makes that value visible again.
     if (!item.is_dirty) {
       item.state = is_restored ? Known::kValue : Known::kUnknown;
     }

@@ -70,12 +70,12 @@ struct HomeRequest {
     kGet = 0,
     kPut = 1,
     kRemove = 2,
-    kClaim = 3,    // locks (claims) the key, unless it has a value
-    kSeize = 4,    // claims the key even if it has a value, which is hidden meanwhile
-    kSweep = 5,    // removes all keys that begin with `key`
-    kLoad = 6,     // a claim by a client that will fetch the missing value itself
-    kRestore = 7,  // ends a claim, and restores the value that kSeize set aside
-    kDrain = 8,    // like kSweep, but also waits for or discards unsaved values
+    kClaim = 3,       // locks (claims) the key, unless it has a value
+    kForceClaim = 4,  // claims the key even if it has a value, which is hidden meanwhile
+    kSweep = 5,       // removes all keys that begin with `key`
+    kLoad = 6,        // a claim by a client that will fetch the missing value itself
+    kRestore = 7,     // ends a claim, and restores the value that kForceClaim set aside
+    kDrain = 8,       // like kSweep, but also waits for or discards unsaved values
   };
   // The condition of a write. If it does not hold, nothing changes.
   enum class Condition : uint8_t { kNone = 0, kAbsent = 1, kNumber = 2 };
@@ -102,7 +102,7 @@ struct HomeRequest {
   [[nodiscard]] bool is_dirty() const { return !unsaved_of.empty(); }
   [[nodiscard]] bool sweeps() const { return verb == Verb::kSweep || verb == Verb::kDrain; }
   [[nodiscard]] bool claims() const {
-    return verb == Verb::kClaim || verb == Verb::kSeize || verb == Verb::kLoad;
+    return verb == Verb::kClaim || verb == Verb::kForceClaim || verb == Verb::kLoad;
   }
 };
 
@@ -224,8 +224,8 @@ class HomeStore {
     Stamp expires = Stamp::never();
     uint64_t claim = 0;
     Stamp claimed_until = Stamp();
-    // True while a node that writes the key to the backing store has locked it (kSeize). Readers do
-    // not see the old value, but it is kept so that kRestore can bring it back.
+    // True while a node that writes the key to the backing store has locked it (kForceClaim).
+    // Readers do not see the old value, but it is kept so that kRestore can bring it back.
     bool is_put_aside = false;
     bool is_dirty = false;
     bool is_refused = false;  // the backing store rejected the last save

@@ -113,13 +113,13 @@ TEST_F(HomeStoreTest, a_write_cancels_the_claim_to_load_its_key) {
 
 TEST_F(HomeStoreTest, claiming_a_key_for_a_write_drops_its_cached_value) {
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "1"}), "done");
-  EXPECT_EQ(say({.verb = Verb::kSeize, .ttl = Duration::seconds(5), .waits = true}), "done");
+  EXPECT_EQ(say({.verb = Verb::kForceClaim, .ttl = Duration::seconds(5), .waits = true}), "done");
   EXPECT_EQ(get(), "claimed");
   EXPECT_EQ(say({.verb = Verb::kRemove, .condition = Condition::kNumber, .number = number}),
             "done");
   EXPECT_EQ(get(), "unknown") << "the store behind the region may have it";
   EXPECT_EQ(say({.verb = Verb::kPut, .value = "2"}), "done");
-  EXPECT_EQ(say({.verb = Verb::kSeize, .ttl = Duration::seconds(5), .waits = true}), "done");
+  EXPECT_EQ(say({.verb = Verb::kForceClaim, .ttl = Duration::seconds(5), .waits = true}), "done");
   EXPECT_EQ(say({.verb = Verb::kRestore, .condition = Condition::kNumber, .number = number}),
             "done");
   EXPECT_EQ(get(), "value 2") << "the store was not changed";
@@ -182,7 +182,7 @@ TEST_F(HomeStoreTest, a_leadership_transfer_flushes_the_group_and_blocks_further
 }
 
 TEST_F(HomeStoreTest, a_retry_is_refused_if_the_backing_store_may_have_its_first_attempt) {
-  Request write{.verb = Verb::kSeize,
+  Request write{.verb = Verb::kForceClaim,
                 .region = 7,
                 .key = "k",
                 .ttl = Duration::seconds(5),

@@ -24,14 +24,14 @@ struct CachingRule {
   // the state to which the command is applied. A command that cannot be decoded adds no ids.
   void (*add_touched)(std::string_view command, TouchedLines& touched) = nullptr;
   // Returns nothing if the response to the query must not be cached.
-  std::optional<Cacheable> (*keepable)(const state::AnyMachine& machine, std::string_view query,
-                                       Stamp now) = nullptr;
+  std::optional<Cacheable> (*cacheable)(const state::AnyMachine& machine, std::string_view query,
+                                        Stamp now) = nullptr;
 };
 
 class CachingRules {
  public:
   void add(state::ServiceId service, const CachingRule& rule) {
-    ASSERT(rule.add_touched != nullptr && rule.keepable != nullptr);
+    ASSERT(rule.add_touched != nullptr && rule.cacheable != nullptr);
     rules_[static_cast<size_t>(service)] = rule;
     is_empty_ = false;
   }
@@ -61,14 +61,14 @@ class CachingRules {
     }
     return touched;
   }
-  [[nodiscard]] std::optional<Cacheable> keepable(state::ServiceId service,
-                                                  const state::AnyMachine& machine,
-                                                  std::string_view query, Stamp now) const {
+  [[nodiscard]] std::optional<Cacheable> cacheable(state::ServiceId service,
+                                                   const state::AnyMachine& machine,
+                                                   std::string_view query, Stamp now) const {
     const CachingRule& rule = rules_[static_cast<size_t>(service)];
-    if (rule.keepable == nullptr) {
+    if (rule.cacheable == nullptr) {
       return std::nullopt;
     }
-    return rule.keepable(machine, query, now);
+    return rule.cacheable(machine, query, now);
   }
 
  private:

@@ -50,7 +50,7 @@ class SteadyClock final : public Clock {
   void follow(Duration correction) { correction_ = correction; }
   // Makes wall() jump by `by`, forwards or backwards. Call this only before any code relies on
   // wall(), which otherwise never jumps or goes back.
-  void leap(Duration by) { offset_ = offset_ + by; }
+  void jump_by(Duration by) { offset_ = offset_ + by; }
   // Returns the offset of this wall clock from the monotonic clock: wall() minus now().
   [[nodiscard]] Duration offset() const { return offset_; }
   // Returns how far the system clock is ahead of wall(). The value is reported to the operator.

@@ -134,9 +134,9 @@ std::string_view name_of(ContentEncoding coding) {
 }
 
 ContentEncoding choose_coding(std::string_view accept_encoding) {
-  constexpr int kUnsaid = -1;
-  int gzip_weight = kUnsaid;
-  int zstd_weight = kUnsaid;
+  constexpr int kUnspecified = -1;
+  int gzip_weight = kUnspecified;
+  int zstd_weight = kUnspecified;
   int any_weight = 0;
   for (bool more = true; more;) {
     const size_t comma = accept_encoding.find(',');
@@ -159,7 +159,7 @@ ContentEncoding choose_coding(std::string_view accept_encoding) {
     more = comma != std::string_view::npos;
     accept_encoding.remove_prefix(more ? comma + 1 : 0);
   }
-  if (gzip_weight == kUnsaid) {
+  if (gzip_weight == kUnspecified) {
     gzip_weight = any_weight;
   }
   if (zstd_weight > 0 && zstd_weight >= gzip_weight) {
@@ -268,21 +268,21 @@ bool Decompressor::step() {
     // Allow one byte more than the limit, to detect a body that exceeds it.
     body_.resize(std::min(before + kPieceBytes, bytes_max_ + 1));
     size_t written = 0;
-    const Decoder::DecodeStatus said =
+    const Decoder::DecodeStatus response =
         decoder_->next(body_.data() + before, body_.size() - before, written);
     body_.resize(before + written);
-    if (said == Decoder::DecodeStatus::kPartEnds) {
+    if (response == Decoder::DecodeStatus::kPartEnds) {
       ++parts_;
     }
     if (body_.size() > bytes_max_) {
       failure_ = too_large(bytes_max_);
     } else if (parts_ > kPartsMax) {
       failure_ = too_many_parts();
-    } else if (said == Decoder::DecodeStatus::kBad) {
+    } else if (response == Decoder::DecodeStatus::kBad) {
       failure_ = Status(Code::kInvalidArgument,
                         "the body is truncated or does not match its Content-Encoding");
     }
-    if (!failure_.ok() || said == Decoder::DecodeStatus::kEnd) {
+    if (!failure_.ok() || response == Decoder::DecodeStatus::kEnd) {
       decoder_ = nullptr;
     }
   }
@@ -298,10 +298,10 @@ Result<std::string> Decompressor::release_body() {
 }
 
 Result<std::string> unpack(ContentEncoding coding, std::string_view packed, size_t bytes_max) {
-  Decompressor unpacker(coding, packed, bytes_max);
-  while (!unpacker.step()) {
+  Decompressor decompressor(coding, packed, bytes_max);
+  while (!decompressor.step()) {
   }
-  return unpacker.release_body();
+  return decompressor.release_body();
 }
 
 }  // namespace quorate::http

@@ -104,7 +104,7 @@ void LiveExchange::set_match(Router::Route* route, RequestTarget target, Router:
 }
 
 std::optional<Status> LiveExchange::decode_body(size_t bytes_max) {
-  if (unpacker_ == nullptr) {
+  if (decompressor_ == nullptr) {
     const std::optional<ContentEncoding> coding =
         coding_of(request_.header("Content-Encoding").value_or("identity"));
     if (coding == ContentEncoding::kIdentity) {
@@ -113,18 +113,18 @@ std::optional<Status> LiveExchange::decode_body(size_t bytes_max) {
     if (!coding.has_value()) {
       return Status(Code::kInvalidArgument, "Content-Encoding must be gzip or zstd");
     }
-    unpacker_ = std::make_unique<Decompressor>(*coding, message_.body(), bytes_max);
+    decompressor_ = std::make_unique<Decompressor>(*coding, message_.body(), bytes_max);
   }
-  const bool is_over = unpacker_->step();
-  if (!share_.hold(message_.body().size() + unpacker_->size())) {
+  const bool is_over = decompressor_->step();
+  if (!share_.hold(message_.body().size() + decompressor_->size())) {
     return Status(Code::kResourceExhausted,
                   "this node has no buffer space left to decompress the body; try later");
   }
   if (!is_over) {
     return std::nullopt;
   }
-  Result<std::string> body = unpacker_->release_body();
-  unpacker_.reset();
+  Result<std::string> body = decompressor_->release_body();
+  decompressor_.reset();
   RETURN_IF_ERROR(body);
   message_.body() = std::move(*body);
   request_.body = message_.body();

@@ -47,7 +47,7 @@ class LiveExchange final : public Exchange, public std::enable_shared_from_this<
   std::string peer_;
   listener::ByteReservation share_;  // counts the message against the server's memory limit
   Instant begun_;
-  std::unique_ptr<Decompressor> unpacker_;  // set while the body is being decompressed
+  std::unique_ptr<Decompressor> decompressor_;  // set while the body is being decompressed
   Router::Route* route_ = nullptr;
   bool answered_ = false;
   bool is_blocking_ = false;

@@ -289,12 +289,12 @@ void Api::split_write(std::vector<std::pair<GroupId, Verb>> parts, const WriteOp
       }
     }
   }
-  auto join = std::make_shared<FanOut<Verb>>();
-  join->done = std::move(done);
-  join->left = parts.size();
+  auto fan_out = std::make_shared<FanOut<Verb>>();
+  fan_out->done = std::move(done);
+  fan_out->left = parts.size();
   for (const auto& [group, part] : parts) {
-    propose(group, part_of(part), each, [join](const auto& answer, const AnswerOrigin& origin) {
-      join->on_part(answer, origin);
+    propose(group, part_of(part), each, [fan_out](const auto& answer, const AnswerOrigin& origin) {
+      fan_out->on_part(answer, origin);
     });
   }
 }
@@ -549,13 +549,14 @@ void Api::stats(const Stats& query, const ReadOptions& options, DoneOf<Stats> do
     return;
   }
   const std::vector<GroupId> groups = groups_of(query.keyspace, {});
-  auto join = std::make_shared<FanOut<Stats>>();
-  join->done = std::move(done);
-  join->left = groups.size();
+  auto fan_out = std::make_shared<FanOut<Stats>>();
+  fan_out->done = std::move(done);
+  fan_out->left = groups.size();
   for (const GroupId group : groups) {
-    ask(group, *checked, options, [join](const Result<Usage>& usage, const AnswerOrigin& origin) {
-      join->on_part(usage, origin);
-    });
+    ask(group, *checked, options,
+        [fan_out](const Result<Usage>& usage, const AnswerOrigin& origin) {
+          fan_out->on_part(usage, origin);
+        });
   }
 }
 

@@ -40,12 +40,12 @@ class ApiTest : public ::testing::Test {
     for (const std::string& key : keys) {
       command.items.push_back({.key = key, .value = key});
     }
-    Status said;
+    Status response;
     api.put_many(command, options, [&](const Result<PutManyResult>& stored, const AnswerOrigin&) {
-      said = stored.status();
+      response = stored.status();
       count = stored.ok() ? stored->count : 0;
     });
-    return said;
+    return response;
   }
   // Returns the keys from all pages of a scan.
   std::vector<std::string> scan(Scan query) {
@@ -109,7 +109,7 @@ TEST_F(ApiTest, command_errors_and_environment_errors_are_both_returned_as_a_sta
               said = result.status().to_string();
             });
   EXPECT_EQ(said, "precondition_failed: increment or decrement would overflow");
-  cluster.weather[api.group_of("a")] = Status(Code::kUnavailable, "no leader");
+  cluster.injected_error[api.group_of("a")] = Status(Code::kUnavailable, "no leader");
   EXPECT_EQ(put("a", "2"), "unavailable: no leader");
   EXPECT_EQ(get("a"), "unavailable: no leader");
 }
@@ -171,11 +171,11 @@ TEST_F(ApiTest, the_answer_to_a_batch_is_limited_wherever_its_keys_live) {
 TEST_F(ApiTest, a_batch_done_in_part_is_an_unknown_outcome_that_a_retry_completes) {
   const std::vector<std::string> keys = many_keys(100);
   const WriteOptions once{.key = CommandKey::of("batch-1")};
-  cluster.weather[GroupId(3)] = Status(Code::kUnavailable, "no leader");
+  cluster.injected_error[GroupId(3)] = Status(Code::kUnavailable, "no leader");
   const Status status = put_many(keys, once);
   EXPECT_EQ(status.code(), Code::kUnknownOutcome);
   EXPECT_EQ(count, 0u);
-  cluster.weather.clear();
+  cluster.injected_error.clear();
   ASSERT_TRUE(put_many(keys, once).ok());
   EXPECT_EQ(count, 100u);
   cluster.reads_here = false;
@@ -189,7 +189,7 @@ TEST_F(ApiTest, a_batch_done_in_part_is_an_unknown_outcome_that_a_retry_complete
 
 TEST_F(ApiTest, a_batch_refused_by_all_groups_keeps_its_status) {
   for (uint32_t number = 1; number <= kGroups; ++number) {
-    cluster.weather[GroupId(number)] = Status(Code::kUnavailable, "no leader");
+    cluster.injected_error[GroupId(number)] = Status(Code::kUnavailable, "no leader");
   }
   EXPECT_EQ(put_many(many_keys(100)).code(), Code::kUnavailable);
   EXPECT_EQ(put_many({}).code(), Code::kInvalidArgument);
@@ -199,18 +199,18 @@ TEST_F(ApiTest, an_atomic_operation_must_stay_within_one_group) {
   EXPECT_EQ(put_many(many_keys(20), {}, true).code(), Code::kInvalidArgument);
   EXPECT_TRUE(put_many({"{t}a", "{t}b"}, {}, true).ok());
   EXPECT_EQ(put_many({"{t}b", "{t}c"}, {}, true).code(), Code::kAlreadyExists);
-  Status said;
+  Status response;
   const auto done = [&](const Result<TxnResult>& result, const AnswerOrigin&) {
-    said = result.status();
+    response = result.status();
   };
   api.txn({.keyspace = {},
            .compares = {{.key = "{t}a"}},
            .then = {Put{.key = "{t}b", .value = "1"}},
            .otherwise = {Get{.key = "{t}c"}}},
           {}, done);
-  EXPECT_TRUE(said.ok());
+  EXPECT_TRUE(response.ok());
   api.txn({.compares = {{.key = "{t}a"}, {.key = "{u}b"}}}, {}, done);
-  EXPECT_EQ(said.code(), Code::kInvalidArgument);
+  EXPECT_EQ(response.code(), Code::kInvalidArgument);
 }
 
 TEST_F(ApiTest, pages_of_all_groups_merge_into_one_order) {
@@ -288,7 +288,7 @@ TEST_F(ApiTest, a_prefix_with_a_hash_tag_queries_only_one_group) {
   put("{user1}b", "2");
   for (uint32_t number = 1; number <= kGroups; ++number) {
     if (GroupId(number) != api.group_of("{user1}")) {
-      cluster.weather[GroupId(number)] = Status(Code::kUnavailable, "not asked");
+      cluster.injected_error[GroupId(number)] = Status(Code::kUnavailable, "not asked");
     }
   }
   const std::string prefix = "{user1}";

@@ -35,7 +35,7 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
 
   void propose(const state::Command& command, Done done) override {
     ++proposals;
-    const Status today = weather_of(command.group);
+    const Status today = injected_error_of(command.group);
     if (!today.ok()) {
       done(today, {}, {});
       return;
@@ -51,7 +51,7 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
     done(status_, answer_, {command.group, index, {}, NodeId(1)});
   }
   void query(const state::Query& query, Done done) override {
-    const Status today = weather_of(query.group);
+    const Status today = injected_error_of(query.group);
     std::string answer;
     if (today.ok()) {
       ASSERT_TRUE(machine(query.group).query(query.service, query.body, now, answer).ok());
@@ -59,7 +59,7 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
     done(today, answer, {query.group, index, staleness, NodeId(1)});
   }
   LocalRead read_here(GroupId group, ServiceId service, ReadMode) override {
-    if (!reads_here || !weather_of(group).ok()) {
+    if (!reads_here || !injected_error_of(group).ok()) {
       return {};
     }
     return {machine(group).service(service), now, {group, index, {}, NodeId(1)}};
@@ -85,11 +85,11 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
   Duration staleness;
   bool reads_here = true;
   size_t proposals = 0;
-  std::map<GroupId, Status> weather;
+  std::map<GroupId, Status> injected_error;
 
  private:
   void found() {
-    const std::string body = founding_command(kGroups);
+    const std::string body = bootstrap_command(kGroups);
     state::Command command;
     command.service = ServiceId::kMeta;
     command.body = body;
@@ -97,9 +97,9 @@ class Cluster final : public NotifyingProposer, public AnswerSink {
       ASSERT_TRUE(status.ok()) << status.to_string();
     });
   }
-  Status weather_of(GroupId group) const {
-    const auto found = weather.find(group);
-    return found == weather.end() ? Status() : found->second;
+  Status injected_error_of(GroupId group) const {
+    const auto found = injected_error.find(group);
+    return found == injected_error.end() ? Status() : found->second;
   }
 
   std::vector<std::unique_ptr<GroupMachine>> machines_;

@@ -130,16 +130,16 @@ std::vector<Answer> answers() {
 
 TEST(kv_codec, commands_round_trip_and_truncation_is_detected) {
   expect_all_fields<Command>();
-  expect_verbs_to_come_back(commands());
+  expect_verbs_round_trip(commands());
 }
 
 TEST(kv_codec, queries_round_trip_and_truncation_is_detected) {
   expect_all_fields<Query>();
-  expect_verbs_to_come_back(queries());
+  expect_verbs_round_trip(queries());
 }
 
 TEST(kv_codec, responses_round_trip_and_truncation_is_detected) {
-  expect_answers_to_come_back(answers());
+  expect_answers_round_trip(answers());
 }
 
 template <class T>
@@ -195,7 +195,7 @@ TEST(kv_codec, arbitrary_bytes_are_handled_safely_and_identically_on_every_repli
   Prng prng(testing::seed(1));
   State state;
   HostedMachine<State> heard;
-  HostedMachine<State> unheard;
+  HostedMachine<State> undelivered;
   uint64_t applied = 0;
   for (int round = 0; round < 100'000; ++round) {
     std::string bytes = noise(prng);
@@ -213,7 +213,7 @@ TEST(kv_codec, arbitrary_bytes_are_handled_safely_and_identically_on_every_repli
     }
     heard.prefetch_more(heard.prefetch(bytes));
     heard.apply(bytes, context, &answer);
-    unheard.apply(bytes, context, nullptr);
+    undelivered.apply(bytes, context, nullptr);
     const Result<Command> command = State::decode_command(bytes);
     Put put;
     const bool is_put = command.ok() && std::holds_alternative<Put>(*command);
@@ -231,7 +231,7 @@ TEST(kv_codec, arbitrary_bytes_are_handled_safely_and_identically_on_every_repli
   EXPECT_GT(applied, 1'000u);
   state.check_invariants();
   EXPECT_EQ(heard.digest(), state.digest());
-  EXPECT_EQ(unheard.digest(), state.digest());
+  EXPECT_EQ(undelivered.digest(), state.digest());
 }
 
 TEST(kv_codec, a_forged_count_cannot_allocate_more_memory_than_the_input_size) {

@@ -19,7 +19,7 @@ inline constexpr uint32_t kTestGroups = 2;
 }
 
 // Returns the bootstrap command, which creates the catalogue.
-[[nodiscard]] inline std::string founding_command(uint32_t groups) {
+[[nodiscard]] inline std::string bootstrap_command(uint32_t groups) {
   meta::Bootstrap first;
   first.settings.cluster_id = 1;
   first.settings.replication = 1;
@@ -30,12 +30,12 @@ inline constexpr uint32_t kTestGroups = 2;
 
 // Creates the catalogue, which contains the keyspaces.
 inline void found(Machines& machines, Stamp now) {
-  const std::string body = founding_command(kTestGroups);
+  const std::string body = bootstrap_command(kTestGroups);
   state::Command command;
   command.service = ServiceId::kMeta;
   command.body = body;
-  const Machines::ApplyResult said = machines.apply(command, now);
-  ASSERT(said.status.ok(), "a cluster is founded");
+  const Machines::ApplyResult response = machines.apply(command, now);
+  ASSERT(response.status.ok(), "a cluster is founded");
 }
 
 // Proposes the background work of the leaders until none is left.

@@ -98,29 +98,29 @@ void ChangeHistory::write(const Entry& entry, uint64_t skipped, Stamp before, Ap
   if (has_end) {
     tag |= kEnds;
   }
-  UncheckedWriter pen(out.open_end(kFieldsBytesMax + change.key.size() + change.value.size() +
-                                   change.previous.size()));
-  pen.u8(static_cast<uint8_t>(tag));
-  pen.u8(static_cast<uint8_t>(static_cast<uint8_t>(change.kind) | (skipped > 0 ? kSkips : 0)));
+  UncheckedWriter writer(out.open_end(kFieldsBytesMax + change.key.size() + change.value.size() +
+                                      change.previous.size()));
+  writer.u8(static_cast<uint8_t>(tag));
+  writer.u8(static_cast<uint8_t>(static_cast<uint8_t>(change.kind) | (skipped > 0 ? kSkips : 0)));
   if (skipped > 0) {
-    pen.varint(skipped);
+    writer.varint(skipped);
   }
-  write_signed(pen, (entry.at - before).micros());
-  pen.varint(entry.keyspace.value());
-  pen.value(change.key, 0);
+  write_signed(writer, (entry.at - before).micros());
+  writer.varint(entry.keyspace.value());
+  writer.value(change.key, 0);
   if (change.type == redis::Type::kString) {
-    pen.value(change.value, entry.packed.value);
+    writer.value(change.value, entry.packed.value);
   } else {
-    pen.varint(change.count);
+    writer.varint(change.count);
   }
-  pen.varint(change.version);
+  writer.varint(change.version);
   if (change.had_previous) {
-    pen.value(change.previous, entry.packed.previous);
+    writer.value(change.previous, entry.packed.previous);
   }
   if (has_end) {
-    pen.u64(static_cast<uint64_t>(entry.expires.micros()));
+    writer.u64(static_cast<uint64_t>(entry.expires.micros()));
   }
-  out.close_end(pen.end());
+  out.close_end(writer.end());
 }
 
 ChangeHistory::Entry ChangeHistory::read_one(Reader& reader, Revision last, Stamp before) {

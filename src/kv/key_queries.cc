@@ -149,7 +149,7 @@ Answer KeyQueries::answer(const ReadChangeFeed& query, Stamp) const {
   const ChangeHistory& source = query.only_messages ? keys_.log().messages() : history();
   RETURN_IF_ERROR(check_position(source, query.after));
   const uint64_t max = bounded(query.limit, limits::kScanItemsMax);
-  ChangeFeedPage trailed{.through = query.after, .revision = revision()};
+  ChangeFeedPage feed_page{.through = query.after, .revision = revision()};
   PageBudget room(query.bytes_max);
   const bool is_complete = source.visit(query.after, [&](const ChangeHistory::Entry& entry) {
     Change change = entry.change;
@@ -158,23 +158,23 @@ Answer KeyQueries::answer(const ReadChangeFeed& query, Stamp) const {
     }
     change.previous = {};
     change.had_previous = false;
-    if (trailed.entries.size() == max ||
+    if (feed_page.entries.size() == max ||
         !room.try_reserve(change.key.size() + change.value.size() + kItemOverheadBytes)) {
       return false;
     }
-    trailed.through = change.revision;
-    trailed.entries.push_back({entry.keyspace, change});
+    feed_page.through = change.revision;
+    feed_page.entries.push_back({entry.keyspace, change});
     return true;
   });
   if (is_complete) {
-    trailed.through = revision();
+    feed_page.through = revision();
   }
-  return trailed;
+  return feed_page;
 }
 
 bool KeyQueries::is_removed(KeyspaceId keyspace) const {
   return !keyspace.none() &&
-         keys_.spaces().record(keyspace).fate == KeyspaceRecord::DropState::kRemoved;
+         keys_.spaces().record(keyspace).drop_state == KeyspaceRecord::DropState::kRemoved;
 }
 
 Answer KeyQueries::answer(const Stats& query, Stamp) const {

@@ -37,7 +37,7 @@ Stamp expiry_of(std::string_view table_key, std::string_view record) {
     case RecordKind::kSpace: return is_mark(parts) ? mark_of(record).end : Stamp::never();
     case RecordKind::kIndex:
     case RecordKind::kRow:
-    case RecordKind::kChore: break;
+    case RecordKind::kCleanupTask: break;
   }
   return Stamp::never();
 }

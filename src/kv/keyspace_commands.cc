@@ -45,10 +45,10 @@ Answer KeyspaceCommands::store_settings(KeyspaceId keyspace, const KeyspaceRecor
 // still in flight.
 Answer KeyspaceCommands::run(const DropKeyspace& command, const ApplyContext&) {
   KeyspaceRecord record = spaces_.record(command.keyspace);
-  if (record.fate != KeyspaceRecord::DropState::kLives) {
+  if (record.drop_state != KeyspaceRecord::DropState::kLives) {
     return AdminResult{};
   }
-  record.fate = KeyspaceRecord::DropState::kIsRemoved;
+  record.drop_state = KeyspaceRecord::DropState::kIsRemoved;
   spaces_.put(command.keyspace, record);
   // Cancel the pending index and cleanup work of the keyspace's Redis databases. The background
   // cleanup of the whole keyspace will erase those databases and their indexes anyway.
@@ -95,7 +95,8 @@ Answer KeyspaceCommands::run(const Cleanup& command, const ApplyContext& context
   uint64_t left = max;
   while (left > 0 && !needs_cleanup_.empty() && !keys_.must_stop()) {
     const KeyspaceId keyspace = *needs_cleanup_.begin();
-    const bool is_dropped = spaces_.record(keyspace).fate == KeyspaceRecord::DropState::kIsRemoved;
+    const bool is_dropped =
+        spaces_.record(keyspace).drop_state == KeyspaceRecord::DropState::kIsRemoved;
     if (is_dropped ? clean_up_dropped(keyspace, left)
                    : indexes_.maintain(keyspace, context.at, left)) {
       needs_cleanup_.erase(keyspace);
@@ -144,7 +145,7 @@ bool KeyspaceCommands::clean_up_dropped(KeyspaceId keyspace, uint64_t& left) {
   }
   --left;
   KeyspaceRecord record = spaces_.record(keyspace);
-  record.fate = KeyspaceRecord::DropState::kRemoved;
+  record.drop_state = KeyspaceRecord::DropState::kRemoved;
   spaces_.put(keyspace, record);
   return true;
 }

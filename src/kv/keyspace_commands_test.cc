@@ -42,7 +42,7 @@ TEST_F(KvKeyspaceCommands, a_dropped_keyspace_is_deleted_incrementally_but_keeps
   }
   EXPECT_FALSE(commands.has_work());
   EXPECT_EQ(table.size(), 1u);
-  EXPECT_EQ(spaces.record(kShop).fate, KeyspaceRecord::DropState::kRemoved);
+  EXPECT_EQ(spaces.record(kShop).drop_state, KeyspaceRecord::DropState::kRemoved);
 }
 
 TEST_F(KvKeyspaceCommands, a_drop_covers_the_databases_of_its_keyspace_and_no_others) {

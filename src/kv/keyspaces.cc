@@ -72,10 +72,10 @@ Status check_name(const std::string& name) {
 
 uint64_t share_of(uint64_t quota, size_t groups) { return (quota + groups - 1) / groups; }
 
-void apply_wishes(const Keyspaces::SettingsUpdate& wishes, KeyspaceSettings& settings) {
-  settings.keys_max = wishes.keys_max.value_or(settings.keys_max);
-  settings.bytes_max = wishes.bytes_max.value_or(settings.bytes_max);
-  settings.compress_above = wishes.compress_above.value_or(settings.compress_above);
+void apply_update(const Keyspaces::SettingsUpdate& requested, KeyspaceSettings& settings) {
+  settings.keys_max = requested.keys_max.value_or(settings.keys_max);
+  settings.bytes_max = requested.bytes_max.value_or(settings.bytes_max);
+  settings.compress_above = requested.compress_above.value_or(settings.compress_above);
 }
 
 meta::ChangeObject change_of(const Keyspace& keyspace) {
@@ -320,7 +320,7 @@ void Keyspaces::create(const CreateRequest& creation, Done<Keyspace> done) {
 
 void Keyspaces::create_object(const CreateRequest& creation, const Shared& done) {
   KeyspaceSettings settings;
-  apply_wishes(creation.wishes, settings);
+  apply_update(creation.requested, settings);
   meta_.apply(
       meta::CreateObject{ServiceId::kKv, creation.name, creation.partitions, encode(settings)},
       [this, done](const meta::Answer& answer, const AnswerOrigin&) {
@@ -334,12 +334,13 @@ void Keyspaces::create_object(const CreateRequest& creation, const Shared& done)
       Duration::seconds(10), creation.key);
 }
 
-void Keyspaces::change(const std::string& name, const SettingsUpdate& wishes, Done<Keyspace> done) {
+void Keyspaces::change(const std::string& name, const SettingsUpdate& requested,
+                       Done<Keyspace> done) {
   if (database_named(name) != 0) {
     return done(is_database(name), {});
   }
   const auto shared = std::make_shared<Done<Keyspace>>(std::move(done));
-  find(name, [this, wishes, shared](const Status& status, const Keyspace& found) {
+  find(name, [this, requested, shared](const Status& status, const Keyspace& found) {
     if (!status.ok() || found.settings.stage == KeyspaceSettings::LifecycleStage::kDropping) {
       if (status.ok()) {
         (*shared)(no_such(found.name), {});
@@ -351,7 +352,7 @@ void Keyspaces::change(const std::string& name, const SettingsUpdate& wishes, Do
     KeyspaceSettings settings = found.settings;
     settings.stage = KeyspaceSettings::LifecycleStage::kSettling;
     ++settings.revision;
-    apply_wishes(wishes, settings);
+    apply_update(requested, settings);
     write_down(found, settings, [this, shared](const Status& written, const Keyspace& changed) {
       if (written.ok()) {
         apply_settings(changed, shared);
@@ -497,17 +498,17 @@ void Keyspaces::tell_groups(const Keyspace& keyspace, const Command& command,
     UniqueFunction<void(const Status&)> done;
   };
   const std::vector<GroupId> groups = api_.groups_of(keyspace.id, {});
-  const auto join = std::make_shared<FanOut>();
-  join->left = groups.size();
-  join->done = std::move(done);
+  const auto fan_out = std::make_shared<FanOut>();
+  fan_out->left = groups.size();
+  fan_out->done = std::move(done);
   for (const GroupId group : groups) {
     api_.send_control(group, command, {},
-                      [join](const Result<AdminResult>& settled, const AnswerOrigin&) {
-                        if (!settled.ok() && join->failure.ok()) {
-                          join->failure = settled.status();
+                      [fan_out](const Result<AdminResult>& settled, const AnswerOrigin&) {
+                        if (!settled.ok() && fan_out->failure.ok()) {
+                          fan_out->failure = settled.status();
                         }
-                        if (--join->left == 0) {
-                          join->done(join->failure);
+                        if (--fan_out->left == 0) {
+                          fan_out->done(fan_out->failure);
                         }
                       });
   }

@@ -86,7 +86,7 @@ class Keyspaces {
   struct CreateRequest {
     std::string name;
     uint32_t partitions = 1;
-    SettingsUpdate wishes = {};
+    SettingsUpdate requested = {};
     CommandKey key = {};  // idempotency key, so that a retry does not get already_exists
   };
   struct List {
@@ -109,7 +109,7 @@ class Keyspaces {
   void list(const std::string& after, uint32_t limit, Done<List> done, ReadMode mode = {});
 
   void create(const CreateRequest& creation, Done<Keyspace> done);
-  void change(const std::string& name, const SettingsUpdate& wishes, Done<Keyspace> done);
+  void change(const std::string& name, const SettingsUpdate& requested, Done<Keyspace> done);
   void drop(const std::string& name, Done<Keyspace> done);
 
  private:

@@ -32,8 +32,8 @@ class KeyspacesTest : public ::testing::TestWithParam<bool> {
     };
   }
   Status create(const std::string& name, uint32_t partitions = 1,
-                Keyspaces::SettingsUpdate wishes = {}) {
-    keyspaces.create({.name = name, .partitions = partitions, .wishes = wishes}, note());
+                Keyspaces::SettingsUpdate requested = {}) {
+    keyspaces.create({.name = name, .partitions = partitions, .requested = requested}, note());
     return said;
   }
   KeyspaceId resolve(const std::string& name) {
@@ -145,11 +145,11 @@ TEST_P(KeyspacesTest, dropping_a_keyspace_deletes_its_keys_and_frees_its_name) {
 }
 
 TEST_P(KeyspacesTest, a_later_call_completes_an_interrupted_create_or_drop) {
-  cluster.weather[GroupId(2)] = Status(Code::kUnavailable, "no leader");
+  cluster.injected_error[GroupId(2)] = Status(Code::kUnavailable, "no leader");
   EXPECT_EQ(create("a", 4, {.keys_max = 4, .bytes_max = {}}).code(), Code::kUnavailable);
   (void)resolve("a");
   EXPECT_EQ(said.code(), Code::kUnavailable) << "no write before its quota";
-  cluster.weather.clear();
+  cluster.injected_error.clear();
   const KeyspaceId id = resolve("a");
   EXPECT_TRUE(said.ok());
   size_t stored = 0;
@@ -157,10 +157,10 @@ TEST_P(KeyspacesTest, a_later_call_completes_an_interrupted_create_or_drop) {
     stored += put(id, "k" + std::to_string(number)).ok() ? 1 : 0;
   }
   EXPECT_EQ(stored, 4u);
-  cluster.weather[GroupId(3)] = Status(Code::kUnavailable, "no leader");
+  cluster.injected_error[GroupId(3)] = Status(Code::kUnavailable, "no leader");
   keyspaces.drop("a", note());
   EXPECT_EQ(said.code(), Code::kUnavailable);
-  cluster.weather.clear();
+  cluster.injected_error.clear();
   (void)resolve("a");
   EXPECT_EQ(said.code(), Code::kNotFound) << "it is being dropped";
   keyspaces.drop("a", note());

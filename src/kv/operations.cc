@@ -120,8 +120,8 @@ class MapReader {
 
  private:
   redis::ReplyElement next_part() {
-    redis::ReplyElement part;
-    return redis::take_part(rest_, part) ? part : redis::ReplyElement();
+    redis::ReplyElement element;
+    return redis::take_part(rest_, element) ? element : redis::ReplyElement();
   }
   redis::ReplyElement next_value() {
     (void)next_part();  // the name

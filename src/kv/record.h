@@ -37,7 +37,7 @@
 //               record = empty
 //
 // kRow (4): elements of a collection, or metadata such as a script. See redis/store.h.
-// kChore (5): a note of pending background work. See kv/rows.h.
+// kCleanupTask (5): a note of pending background work. See kv/rows.h.
 // These last two kinds are always stored under keyspace 0, whichever keyspace they belong to.
 #pragma once
 
@@ -64,7 +64,7 @@ enum class RecordKind : uint8_t {
   kSpace = 2,
   kIndex = 3,
   kRow = 4,
-  kChore = 5
+  kCleanupTask = 5
 };
 inline constexpr unsigned kKindBits = 3;
 static_assert(static_cast<char>(RecordKind::kRow) == redis::kRowMark);
@@ -136,7 +136,7 @@ struct TableKeyParts {
           ? limits::kRedisMemberBytesMax + 127
           : limits::kKeyBytesMax + (parts.kind == RecordKind::kIndex ? kEntryOverheadBytesMax : 0);
   const bool is_known =
-      parts.kind < RecordKind::kRow || prefix <= static_cast<uint64_t>(RecordKind::kChore);
+      parts.kind < RecordKind::kRow || prefix <= static_cast<uint64_t>(RecordKind::kCleanupTask);
   return reader.ok() && is_known && prefix >> kKindBits <= kDatabaseIdMax && !parts.name.empty() &&
          parts.name.size() <= name_bytes_max;
 }
@@ -348,7 +348,7 @@ struct TokenBucket {
 // has not been dropped, and has no quota.
 struct KeyspaceRecord {
   enum class DropState : uint8_t { kLives = 0, kIsRemoved = 1, kRemoved = 2 };
-  DropState fate = DropState::kLives;
+  DropState drop_state = DropState::kLives;
   uint64_t revision = 0;
   uint64_t keys_max = 0;
   uint64_t bytes_max = 0;
@@ -364,7 +364,7 @@ inline constexpr uint8_t kSaysCompression = 4;
   std::string bytes;
   Writer writer(bytes);
   const bool says_compression = space.compress_revision > 0;
-  writer.u8(static_cast<uint8_t>(static_cast<uint8_t>(space.fate) |
+  writer.u8(static_cast<uint8_t>(static_cast<uint8_t>(space.drop_state) |
                                  (says_compression ? kSaysCompression : 0)));
   writer.varint(space.revision);
   writer.varint(space.keys_max);
@@ -383,8 +383,8 @@ inline constexpr uint8_t kSaysCompression = 4;
 [[nodiscard]] inline bool parse_space(std::string_view record, KeyspaceRecord& space) {
   Reader reader(record);
   const uint8_t flags = reader.u8();
-  const uint8_t fate = flags & static_cast<uint8_t>(~kSaysCompression);
-  space.fate = static_cast<KeyspaceRecord::DropState>(fate);
+  const uint8_t drop_state = flags & static_cast<uint8_t>(~kSaysCompression);
+  space.drop_state = static_cast<KeyspaceRecord::DropState>(drop_state);
   space.revision = reader.varint();
   space.keys_max = reader.varint();
   space.bytes_max = reader.varint();
@@ -392,7 +392,7 @@ inline constexpr uint8_t kSaysCompression = 4;
     space.compress_revision = reader.varint();
     space.compress_above = reader.varint();
   }
-  return reader.done() && fate <= static_cast<uint8_t>(KeyspaceRecord::DropState::kRemoved);
+  return reader.done() && drop_state <= static_cast<uint8_t>(KeyspaceRecord::DropState::kRemoved);
 }
 
 // The definition of a secondary index. While the index is built, `cursor` is the last key that was

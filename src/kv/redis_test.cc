@@ -214,13 +214,13 @@ TEST_F(KvRedis, published_messages_survive_large_writes_but_not_a_rollback) {
   ASSERT_GT(state().history().begin(), first);
 
   const ReadChangeFeed query{.after = before, .only_messages = true};
-  const auto trailed = std::get<ChangeFeedPage>(state().query(query, rig_.now));
-  ASSERT_EQ(trailed.entries.size(), 2u);
-  EXPECT_EQ(trailed.entries[0].change.value, "first");
-  EXPECT_EQ(trailed.entries[0].change.revision, first);
-  EXPECT_EQ(trailed.entries[1].change.value, "second");
-  EXPECT_EQ(trailed.entries[1].change.revision, second);
-  EXPECT_EQ(trailed.through, state().revision());
+  const auto feed_page = std::get<ChangeFeedPage>(state().query(query, rig_.now));
+  ASSERT_EQ(feed_page.entries.size(), 2u);
+  EXPECT_EQ(feed_page.entries[0].change.value, "first");
+  EXPECT_EQ(feed_page.entries[0].change.revision, first);
+  EXPECT_EQ(feed_page.entries[1].change.value, "second");
+  EXPECT_EQ(feed_page.entries[1].change.revision, second);
+  EXPECT_EQ(feed_page.through, state().revision());
 }
 
 TEST_F(KvRedis, a_keyspace_that_evicts_keeps_the_keys_that_are_read) {

@@ -11,9 +11,9 @@
 namespace quorate::kv {
 namespace {
 
-constexpr char kEvictionGoal[] = {static_cast<char>(RecordKind::kChore), 'e', 0};
-constexpr char kGarbage[] = {static_cast<char>(RecordKind::kChore), 'g', 0};
-constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kChore), 'h', 0};
+constexpr char kEvictionGoal[] = {static_cast<char>(RecordKind::kCleanupTask), 'e', 0};
+constexpr char kGarbage[] = {static_cast<char>(RecordKind::kCleanupTask), 'g', 0};
+constexpr char kUnackedPopPrefix[] = {static_cast<char>(RecordKind::kCleanupTask), 'h', 0};
 // Deleting a collection erases this many of its records at once. The rest are erased in the
 // background.
 constexpr uint64_t kRowsErasedAtOnce = 16;
@@ -239,7 +239,7 @@ void RedisRows::check_invariants() const {
       const bool is_new = owned.emplace(at.key().substr(2)).second;
       ASSERT(is_new, "the elements of a live key are marked for deletion");
       ++garbage;
-    } else if (kind == RecordKind::kChore && at.key() != kEvictionGoal) {
+    } else if (kind == RecordKind::kCleanupTask && at.key() != kEvictionGoal) {
       ++unacked_pops;
     }
   }

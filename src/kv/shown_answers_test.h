@@ -66,8 +66,8 @@ class AnswerPrinter {
   std::string show_one(const BatchResult& ran) const {
     std::string shown;
     std::string_view replies = ran.replies;
-    for (redis::ReplyElement part; redis::take_part(replies, part);) {
-      shown.append(shown.empty() ? "" : " ").append(1, part.kind).append(part.text);
+    for (redis::ReplyElement element; redis::take_part(replies, element);) {
+      shown.append(shown.empty() ? "" : " ").append(1, element.kind).append(element.text);
     }
     return shown;
   }
@@ -134,11 +134,11 @@ class AnswerPrinter {
     }
     return lines + "through " + text(list.through.value()) + " of " + text(list.revision.value());
   }
-  std::string show_one(const ChangeFeedPage& trailed) const {
+  std::string show_one(const ChangeFeedPage& feed_page) const {
     static const char* const kKinds[] = {"put",    "delete", "expire", "touch",
                                          "settle", "drop",   "index",  "unindex"};
     std::string lines;
-    for (const ChangeFeedPage::Entry& entry : trailed.entries) {
+    for (const ChangeFeedPage::Entry& entry : feed_page.entries) {
       const Change& change = entry.change;
       lines += text(change.revision.value()) + " " + text(entry.keyspace.value()) + " " +
                kKinds[static_cast<int>(change.kind)] + " " + std::string(change.key);
@@ -146,8 +146,8 @@ class AnswerPrinter {
       lines += change.version == 0 ? "" : " (version " + text(change.version) + ")";
       lines += "\n";
     }
-    return lines + "through " + text(trailed.through.value()) + " of " +
-           text(trailed.revision.value());
+    return lines + "through " + text(feed_page.through.value()) + " of " +
+           text(feed_page.revision.value());
   }
   std::string show_one(const Usage& usage) const {
     return text(usage.keys) + " keys, " + text(usage.bytes) + " bytes, " + text(usage.expiring) +

@@ -127,7 +127,7 @@ Status KeyspaceTable::check_lives(KeyspaceId keyspace) const {
 std::vector<KeyspaceId> KeyspaceTable::being_removed() const {
   std::vector<KeyspaceId> found;
   for (const auto& [keyspace, space] : spaces_) {
-    if (space.record.fate == KeyspaceRecord::DropState::kIsRemoved) {
+    if (space.record.drop_state == KeyspaceRecord::DropState::kIsRemoved) {
       found.push_back(keyspace);
     }
   }
@@ -152,7 +152,7 @@ Status KeyspaceTable::check_room(KeyspaceId keyspace, uint64_t keys, int64_t byt
     return Status::success();
   }
   const KeyspaceRecord& quota = found->second.record;
-  if (quota.fate != KeyspaceRecord::DropState::kLives) {
+  if (quota.drop_state != KeyspaceRecord::DropState::kLives) {
     return Status(Reason::kKeyspaceDropped);
   }
   UsageDelta used = against_quota(found->first);
@@ -254,7 +254,8 @@ void KeyspaceTable::check_invariants(const std::map<KeyspaceId, UsageDelta>& cou
   for (const auto& [keyspace, space] : spaces_) {
     ASSERT(space.used == counted.at(keyspace));
     ASSERT(space.has_record == table_.find(space_key(keyspace).view()).has_value());
-    ASSERT(record(keyspace).fate != KeyspaceRecord::DropState::kRemoved || space.used.keys == 0);
+    ASSERT(record(keyspace).drop_state != KeyspaceRecord::DropState::kRemoved ||
+           space.used.keys == 0);
     has_limited = has_limited || is_limited(space.record);
   }
   ASSERT(has_limited == has_any_quota_);

@@ -56,7 +56,7 @@ class KeyspaceTable {
   // Returns the settings of a keyspace, or the defaults (live, no quota) if none are stored.
   [[nodiscard]] const KeyspaceRecord& record(KeyspaceId keyspace) const;
   [[nodiscard]] bool lives(KeyspaceId keyspace) const {
-    return record(keyspace).fate == KeyspaceRecord::DropState::kLives;
+    return record(keyspace).drop_state == KeyspaceRecord::DropState::kLives;
   }
   // Fails if the keyspace was dropped.
   [[nodiscard]] Status check_lives(KeyspaceId keyspace) const;

@@ -54,7 +54,8 @@ TEST_F(KvSpaces, an_evicting_keyspace_may_exceed_its_quota_but_a_single_value_ma
 }
 
 TEST_F(KvSpaces, a_dropped_keyspace_refuses_writes_also_after_a_restore) {
-  ASSERT_TRUE(spaces.restore(kShop, encode_space({.fate = KeyspaceRecord::DropState::kIsRemoved})));
+  ASSERT_TRUE(
+      spaces.restore(kShop, encode_space({.drop_state = KeyspaceRecord::DropState::kIsRemoved})));
   EXPECT_EQ(spaces.check_room(kShop, 0, 0).code(), Code::kNotFound);
   EXPECT_EQ(spaces.being_removed(), std::vector{kShop});
   EXPECT_FALSE(spaces.restore(KeyspaceId(8), "x"));

@@ -85,11 +85,11 @@ class KvScript final : public testing::Script {
     while (machine_->next_due() <= now_) {
       answer_.clear();
       machine_->apply(machine_->due_command(now_), {now_, ++index_}, &answer_);
-      const Answer said = decode_answer(answer_);
-      if (const auto* expired = std::get_if<ExpireResult>(&said)) {
+      const Answer response = decode_answer(answer_);
+      if (const auto* expired = std::get_if<ExpireResult>(&response)) {
         count += expired->count;
       } else {
-        steps += std::get<AdminResult>(said).steps;
+        steps += std::get<AdminResult>(response).steps;
       }
     }
     machine_->check_invariants();

@@ -251,10 +251,10 @@ TEST_P(WatchesTest, an_environment_error_fails_a_new_watch_but_only_delays_a_run
   const auto notes = watch("{a}");
   const GroupId group = api.group_of("{a}1");
   put("{a}1", "1");
-  cluster.weather[group] = Status(Code::kUnavailable, "no leader");
+  cluster.injected_error[group] = Status(Code::kUnavailable, "no leader");
   poll();
   EXPECT_EQ(watch("{a}")->end.code(), Code::kUnavailable);
-  cluster.weather.clear();
+  cluster.injected_error.clear();
   poll();
   EXPECT_EQ(notes->said, Lines{"{a}1=1"});
 }

@@ -241,7 +241,7 @@ void Connection::drop_input() {
   if (!reading_) {
     std::string().swap(input_);
   }
-  if (owes_answers()) {
+  if (has_pending_responses()) {
     (void)hold_input();  // the requests in flight still use memory
   } else {
     input_share_.drop();
@@ -286,7 +286,7 @@ void Connection::read() {
   awaits_input_memory_ = !hold_input() && can_take();
   if (awaits_input_memory_) {
     // If earlier requests are in flight, their responses free memory and resume the reading.
-    if (!owes_answers()) {
+    if (!has_pending_responses()) {
       refuse(RejectReason::kTooMuchInput);
     }
     return;
@@ -393,7 +393,7 @@ void Connection::flush() {
   }
   if (output_.bytes() > 0) {
     write();
-  } else if (phase_ == Phase::kClosing && !owes_answers()) {
+  } else if (phase_ == Phase::kClosing && !has_pending_responses()) {
     linger();
   }
 }

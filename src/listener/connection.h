@@ -158,7 +158,7 @@ class Connection : public std::enable_shared_from_this<Connection> {
   // True if a part of a request was consumed, and the rest has not arrived.
   [[nodiscard]] virtual bool is_within_request() const { return false; }
   // True if responses are outstanding. A closing connection waits for them.
-  [[nodiscard]] virtual bool owes_answers() const { return false; }
+  [[nodiscard]] virtual bool has_pending_responses() const { return false; }
   // Called when the client will send nothing more.
   virtual void on_input_end() = 0;
   virtual void check_time(Instant now) = 0;

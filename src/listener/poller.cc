@@ -55,8 +55,8 @@ Poller::Token Poller::add(int descriptor, Pollable& watched) {
     places_.emplace_back();
   }
   const uint32_t number = free_.back();
-  PollSlot& place = places_[number];
-  const Token token = Token{place.uses} << 32 | number;
+  PollSlot& slot = places_[number];
+  const Token token = Token{slot.uses} << 32 | number;
   epoll_event event{};
   event.events = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET;
   event.data.u64 = token;
@@ -64,7 +64,7 @@ Poller::Token Poller::add(int descriptor, Pollable& watched) {
     return kNone;
   }
   free_.pop_back();
-  place.watched = &watched;
+  slot.watched = &watched;
   return token;
 }
 

@@ -42,7 +42,7 @@ class WaitTimer {
     if (is_polling_) {
       return;
     }
-    const Instant next = std::max(polled_.next_poll(), rested_at_);
+    const Instant next = std::max(polled_.next_poll(), backoff_until_);
     if (next < at_) {
       timer_.cancel(id_);
       at_ = next;
@@ -57,7 +57,7 @@ class WaitTimer {
     is_polling_ = false;
     if (pace_ == PollMode::kYielding) {
       const Duration took = clock_.now() - begin;
-      rested_at_ = begin + took + std::min(took * kPausePerPoll, std::max(kPauseMax, took));
+      backoff_until_ = begin + took + std::min(took * kPausePerPoll, std::max(kPauseMax, took));
     }
     arm();
   }
@@ -68,7 +68,7 @@ class WaitTimer {
   const PollMode pace_;
   env::TimerId id_ = env::TimerId::kNone;
   Instant at_ = Instant::never();  // when it fires
-  Instant rested_at_;
+  Instant backoff_until_;
   bool is_polling_ = false;
 };
 

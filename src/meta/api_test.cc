@@ -15,21 +15,21 @@ class OneMachine final : public Proposer {
   void propose(const state::Command& command, state::Done done) override {
     EXPECT_EQ(command.group, kMetaGroup);
     std::string answer;
-    if (weather_.ok()) {
+    if (injected_error_.ok()) {
       hosted_->apply(command.body, {Stamp(), Index(++index_)}, &answer);
     }
-    done(weather_, answer, {});
+    done(injected_error_, answer, {});
   }
   void query(const state::Query& query, state::Done done) override {
     std::string answer;
     hosted_->query(query.body, Stamp(), answer);
-    done(weather_, answer, {});
+    done(injected_error_, answer, {});
   }
   LocalRead read_here(GroupId, ServiceId, ReadMode) override { return {}; }
   uint32_t groups() const override { return 1; }
   GroupId group_of_slot(uint16_t) const override { return GroupId(1); }
 
-  Status weather_;
+  Status injected_error_;
 
  private:
   std::unique_ptr<AnyMachine> hosted_ = host<State>();
@@ -57,7 +57,7 @@ TEST(meta_api, results_command_errors_and_environment_errors_reach_the_caller_un
     EXPECT_EQ(std::get<ObjectFound>(*answer).object.id, 1u);
     ++answers;
   });
-  machine.weather_ = Status(Code::kUnavailable, "no leader");
+  machine.injected_error_ = Status(Code::kUnavailable, "no leader");
   api.apply(DeleteObject{ServiceId::kKv, "x"}, expect(Code::kUnavailable));
   EXPECT_EQ(answers, 6);
 }

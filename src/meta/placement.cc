@@ -130,9 +130,9 @@ class ReplicaSpread {
   }
 
   // Returns true if the group respects the zone and host limits after its replica moves from
-  // `giver` to `node`. Pass the same node twice to check an existing replica. To check an
-  // additional replica, pass nodes_ (which means "no node") as `giver`.
-  [[nodiscard]] bool admits(size_t group, size_t node, size_t giver) const {
+  // `donor` to `node`. Pass the same node twice to check an existing replica. To check an
+  // additional replica, pass nodes_ (which means "no node") as `donor`.
+  [[nodiscard]] bool admits(size_t group, size_t node, size_t donor) const {
     if (!domains_.restricts()) {
       return true;
     }
@@ -140,28 +140,28 @@ class ReplicaSpread {
     for (const NodeId replica : groups_[group]) {
       others.push_back(position_of(rules_.nodes, replica));
     }
-    std::erase(others, giver);
+    std::erase(others, donor);
     return domains_.admits(others, node);
   }
   [[nodiscard]] bool may_enter(size_t group, size_t node) const {
     return !holds(group, node) && admits(group, node, nodes_);
   }
-  [[nodiscard]] bool may_move(size_t group, size_t giver, size_t taker) const {
-    return holds(group, giver) && !holds(group, taker) && admits(group, taker, giver);
+  [[nodiscard]] bool may_move(size_t group, size_t donor, size_t taker) const {
+    return holds(group, donor) && !holds(group, taker) && admits(group, taker, donor);
   }
-  [[nodiscard]] bool may_give(size_t giver, size_t taker) const {
+  [[nodiscard]] bool may_give(size_t donor, size_t taker) const {
     for (size_t group = 0; domains_.restricts() && group < groups_.size(); ++group) {
-      if (may_move(group, giver, taker)) {
+      if (may_move(group, donor, taker)) {
         return true;
       }
     }
-    return !domains_.restricts() && load_[giver] > together_.of(giver, taker);
+    return !domains_.restricts() && load_[donor] > together_.of(donor, taker);
   }
 
   void set_quotas() { quota_ = domains_.shares(static_cast<uint32_t>(groups_.size()), load_); }
 
   void enter(size_t group, size_t node) {
-    count_company(group, node, true);
+    count_replica_pairs(group, node, true);
     groups_[group].push_back(rules_.nodes[node].node);
     ++load_[node];
   }
@@ -169,11 +169,11 @@ class ReplicaSpread {
   void leave(size_t group, size_t node) {
     const size_t erased = std::erase(groups_[group], rules_.nodes[node].node);
     ASSERT(erased == 1);
-    count_company(group, node, false);
+    count_replica_pairs(group, node, false);
     --load_[node];
   }
 
-  void count_company(size_t group, size_t node, bool more) {
+  void count_replica_pairs(size_t group, size_t node, bool more) {
     for (const NodeId replica : groups_[group]) {
       const size_t other = position_of(rules_.nodes, replica);
       together_.add(node, other, more);
@@ -250,9 +250,9 @@ class ReplicaSpread {
       }
       std::sort(offers.rbegin(), offers.rend());
       for (const auto& [unused, group] : offers) {
-        const size_t giver = fullest(group, taker);
-        if (excess(taker) < 0 && giver < nodes_) {
-          leave(group, giver);
+        const size_t donor = fullest(group, taker);
+        if (excess(taker) < 0 && donor < nodes_) {
+          leave(group, donor);
           enter(group, taker);
         }
       }
@@ -295,16 +295,16 @@ class ReplicaSpread {
     return path.front();
   }
 
-  void hand_over(size_t giver, size_t taker) {
+  void hand_over(size_t donor, size_t taker) {
     size_t best = groups_.size();
     for (size_t group = 0; group < groups_.size(); ++group) {
-      if (may_move(group, giver, taker) &&
+      if (may_move(group, donor, taker) &&
           (best == groups_.size() || score(group, taker) > score(best, taker))) {
         best = group;
       }
     }
     ASSERT(best < groups_.size());
-    leave(best, giver);
+    leave(best, donor);
     enter(best, taker);
   }
 
@@ -336,7 +336,7 @@ class LeaderSpread {
         const size_t node = position_of(rules.nodes, current[group]);
         const auto& choices = choices_[group];
         if (std::find(choices.begin(), choices.end(), node) != choices.end()) {
-          appoint(group, node);
+          assign_leader(group, node);
         }
       }
     }
@@ -346,7 +346,7 @@ class LeaderSpread {
   std::vector<NodeId> run() {
     for (size_t group = 0; group < choices_.size(); ++group) {
       if (leader_[group] == nodes_ && !choices_[group].empty()) {
-        appoint(group, preferred_choice(group));
+        assign_leader(group, preferred_choice(group));
       }
     }
     take_by_score();
@@ -385,9 +385,9 @@ class LeaderSpread {
     std::erase_if(choices, [&](size_t node) { return rules_.nodes[node].leader_rank > rank; });
     return choices;
   }
-  // True if moving one leader from `giver` to `taker` makes their loads more equal.
-  [[nodiscard]] bool evens(size_t giver, size_t taker) const {
-    return excess(giver) > excess(taker) + 1;
+  // True if moving one leader from `donor` to `taker` makes their loads more equal.
+  [[nodiscard]] bool evens(size_t donor, size_t taker) const {
+    return excess(donor) > excess(taker) + 1;
   }
 
   void set_quotas() {
@@ -408,7 +408,7 @@ class LeaderSpread {
     }
   }
 
-  void appoint(size_t group, size_t node) {
+  void assign_leader(size_t group, size_t node) {
     if (const size_t old = leader_[group]; old < nodes_) {
       --load_[old];
       for (const size_t choice : choices_[group]) {
@@ -446,7 +446,7 @@ class LeaderSpread {
       std::sort(offers.rbegin(), offers.rend());
       for (const auto& [unused, group] : offers) {
         if (excess(taker) < 0 && excess(leader_[group]) > 0) {
-          appoint(group, taker);
+          assign_leader(group, taker);
         }
       }
     }
@@ -458,10 +458,10 @@ class LeaderSpread {
   void take_by_paths() {
     for (bool changed = true; changed;) {
       changed = false;
-      for (size_t giver = 0; giver < nodes_; ++giver) {
+      for (size_t donor = 0; donor < nodes_; ++donor) {
         const std::vector<size_t> path = shortest_path(
-            nodes_, {giver}, [this](size_t a, size_t b) { return could_.of(a, b) > 0; },
-            [this, giver](size_t node) { return evens(giver, node); });
+            nodes_, {donor}, [this](size_t a, size_t b) { return could_.of(a, b) > 0; },
+            [this, donor](size_t node) { return evens(donor, node); });
         for (size_t step = path.size(); step > 1; --step) {
           hand_over(path[step - 2], path[step - 1]);
           changed = true;
@@ -475,15 +475,15 @@ class LeaderSpread {
   // node to the other. If there is such a chain, makes the transfers, swaps the two nodes' quotas,
   // and returns true.
   [[nodiscard]] bool trade_quotas() {
-    for (size_t giver = 0; giver < nodes_; ++giver) {
+    for (size_t donor = 0; donor < nodes_; ++donor) {
       const std::vector<size_t> path = shortest_path(
-          nodes_, {giver}, [this](size_t a, size_t b) { return could_.of(a, b) > 0; },
-          [this, giver](size_t node) {
-            return rules_.nodes[node].weight == rules_.nodes[giver].weight &&
-                   load_[giver] > load_[node] + 1;
+          nodes_, {donor}, [this](size_t a, size_t b) { return could_.of(a, b) > 0; },
+          [this, donor](size_t node) {
+            return rules_.nodes[node].weight == rules_.nodes[donor].weight &&
+                   load_[donor] > load_[node] + 1;
           });
       if (!path.empty()) {
-        std::swap(quota_[giver], quota_[path.back()]);
+        std::swap(quota_[donor], quota_[path.back()]);
         for (size_t step = path.size(); step > 1; --step) {
           hand_over(path[step - 2], path[step - 1]);
         }
@@ -493,18 +493,18 @@ class LeaderSpread {
     return false;
   }
 
-  void hand_over(size_t giver, size_t taker) {
+  void hand_over(size_t donor, size_t taker) {
     size_t best = choices_.size();
     for (size_t group = 0; group < choices_.size(); ++group) {
       const auto& choices = choices_[group];
-      if (leader_[group] == giver &&
+      if (leader_[group] == donor &&
           std::find(choices.begin(), choices.end(), taker) != choices.end() &&
           (best == choices_.size() || score(group, taker) > score(best, taker))) {
         best = group;
       }
     }
     ASSERT(best < choices_.size());
-    appoint(best, taker);
+    assign_leader(best, taker);
   }
 
   const PlacementRules& rules_;

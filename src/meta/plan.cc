@@ -40,8 +40,8 @@ class Planner {
       return balance(awaits_learner() ? StepReason::kTargetDown : StepReason::kAsWanted);
     }
     if (contains(leaving_, view_.self)) {
-      if (const NodeId heir = find_heir(); !heir.none()) {
-        return {StepKind::kTransfer, {}, heir, StepReason::kHandOver};
+      if (const NodeId transferee = find_transferee(); !transferee.none()) {
+        return {StepKind::kTransfer, {}, transferee, StepReason::kHandOver};
       }
     }
     return swap();
@@ -123,15 +123,15 @@ class Planner {
 
   // Returns a voter that stays in the group and could take over the leadership at once: the
   // preferred leader if possible. Returns zero if there is none.
-  [[nodiscard]] NodeId find_heir() const {
-    NodeId heir;
+  [[nodiscard]] NodeId find_transferee() const {
+    NodeId transferee;
     for (const NodeId replica : group_.wanted) {
       if (replica != view_.self && can_lead(replica) &&
-          (heir.none() || replica == group_.preferred)) {
-        heir = replica;
+          (transferee.none() || replica == group_.preferred)) {
+        transferee = replica;
       }
     }
-    return heir;
+    return transferee;
   }
 
   [[nodiscard]] ReconcileStep swap() const {

@@ -39,13 +39,13 @@ Result<std::unique_ptr<Node>> Node::open(const Environment& world, const Options
     options.crash_file->on_start(options.boot);
   }
   std::unique_ptr<Node> node(new Node(world, options));
-  RETURN_IF_ERROR(recover(world, {node->context_, node->storage_, node->replicas_, node->founding_,
-                                  node->turns_, node->ticks_}));
+  RETURN_IF_ERROR(recover(world, {node->context_, node->storage_, node->replicas_,
+                                  node->bootstrapper_, node->turns_, node->ticker_}));
   RETURN_IF_ERROR(options.sync_crash_file());
   node->is_restarted_ = node->identity().established;
   store_program(world.disk, options.program);
   world.net.set_handler(node.get());
-  node->ticks_.arm(true);
+  node->ticker_.arm(true);
   node->turns_.schedule();
   return node;
 }
@@ -57,16 +57,17 @@ Node::Node(const Environment& world, Options settings)
       options_(std::move(settings)),
       context_(world.clock, world.timer, options_),
       storage_(world.disk, context_),
-      replicas_(context_,
-                {*this, world.registry, storage_, founding_, peers_, outboxes_, turns_, ticks_}),
-      founding_(options_, storage_, replicas_, [this] { on_resized(); }),
+      replicas_(context_, {*this, world.registry, storage_, bootstrapper_, peers_, outboxes_,
+                           turns_, ticker_}),
+      bootstrapper_(options_, storage_, replicas_, [this] { on_resized(); }),
       outboxes_(world.net, context_.counters),
       peers_(context_, outboxes_, incarnation_at(world.clock), world.registry.level()),
-      ticks_(context_, [this] { tick(); }),
-      turns_(context_, {*this, ticks_, listeners_, flushes_, storage_.failure()}),
-      requests_(world, context_,
-                {replicas_, peers_, turns_, founding_, storage_.failure(), outboxes_, listeners_},
-                incarnation_at(world.clock)),
+      ticker_(context_, [this] { tick(); }),
+      turns_(context_, {*this, ticker_, listeners_, flushes_, storage_.failure()}),
+      requests_(
+          world, context_,
+          {replicas_, peers_, turns_, bootstrapper_, storage_.failure(), outboxes_, listeners_},
+          incarnation_at(world.clock)),
       cache_(context_, {replicas_, requests_, outboxes_, turns_, storage_.failure()}, *this,
              world.registry, incarnation_at(world.clock)),
       caching_(cache_.protocol()) {
@@ -172,7 +173,7 @@ void Node::turn() {
   turns_.rounds().begin_turn(context_.now);
   // In a new cluster, no group may run until all initial nodes (the founders) have created their
   // groups. Otherwise a slow founder would look like one that has lost its disk (see founding.h).
-  if (!founding_.awaits_founders()) {
+  if (!bootstrapper_.awaits_founders()) {
     turns_.advance(turns_.is_crowded());
   }
   if (!failure().ok()) {
@@ -194,9 +195,8 @@ bool Node::send_and_flush() {
   send_out();
   if (!flushes_.is_under_way() && (wal.dirty() || flushes_.is_wanted())) {
     flushes_.begin(context_.now);
-    wal.flush(lifetime_.guard([this, has_groups = !founding_.is_pending()](const Status& status) {
-      flushed(status, has_groups);
-    }));
+    wal.flush(lifetime_.guard([this, has_groups = !bootstrapper_.is_pending()](
+                                  const Status& status) { flushed(status, has_groups); }));
   }
   return is_awaited;
 }
@@ -221,7 +221,7 @@ void Node::flushed(const Status& status, bool has_groups) {
 void Node::complete_flush(bool has_groups) {
   // Before acknowledging any entry, mark the data directory as established in its identity file.
   // Without that mark, a restart could bootstrap the groups again and lose acknowledged entries.
-  if (failure().ok() && !identity().established && has_groups && !founding_.is_pending()) {
+  if (failure().ok() && !identity().established && has_groups && !bootstrapper_.is_pending()) {
     const Status stored = storage_.establish();
     context_.now = context_.clock.now();
     if (stored.reason() == Reason::kOutOfDescriptors) {
@@ -271,17 +271,17 @@ void Node::acknowledge_flush() {
 
 void Node::tick() {
   context_.now = context_.clock.now();
-  if (ticks_.begin()) {
-    if (!founding_.awaits_founders()) {
-      ticks_.tick_groups();
+  if (ticker_.begin()) {
+    if (!bootstrapper_.awaits_founders()) {
+      ticker_.tick_groups();
     }
-    if (ticks_.take_beat()) {
+    if (ticker_.take_heartbeat()) {
       beat();
     }
     requests_.tick();
     caching_.advance();
   }
-  ticks_.arm(requests_.is_idle() && !caching_.has_calls());
+  ticker_.arm(requests_.is_idle() && !caching_.has_calls());
 }
 
 // Leaders put a timestamp on each log entry, so a wrong clock can leave future times in the log.
@@ -348,7 +348,7 @@ void Node::beat() {
   peers_.own_report().flush_time = flush_times_.typical(context_.now);
   peers_.own_report().is_behind = replicas_.check_behind();
   peers_.own_report().write_rate_max = storage_.backlog().write_rate_max(context_.now);
-  peers_.send_heartbeats(founding_.stage(), founding_.has_lived());
+  peers_.send_heartbeats(bootstrapper_.stage(), bootstrapper_.has_seen_election());
   turns_.release_held();
   // A leader with a hung disk must step down, because its heartbeats still prevent an election. The
   // disk counts as hung only if a quorum has committed entries that this node is still flushing.
@@ -361,7 +361,7 @@ void Node::beat() {
     replicas_.give_up_leadership();
   }
   replicas_.yield_to_better_leaders();
-  founding_.tick(context_.now);
+  bootstrapper_.tick(context_.now);
   replicas_.retry_halted();
   replicas_.send_state_marks();
   storage_.save_time();
@@ -399,7 +399,7 @@ void Node::on_frame(NodeId from, std::string_view bytes) {
       prefetch_for_work(items.size(), i, [&](size_t n) { return group(items[n].group); });
       on_item(from, items[i]);
       if (crowded && (i + 1) % options_.block == 0 && failure().ok() &&
-          !founding_.awaits_founders()) {
+          !bootstrapper_.awaits_founders()) {
         turns_.advance(true);  // process these groups now, while they are still in the CPU caches
       }
     }
@@ -418,7 +418,7 @@ void Node::on_item(NodeId from, const rpc::FrameItem& item) {
     case rpc::ItemKind::kRaft: replicas_.on_raft_message(from, item.group, item.bytes); break;
     case rpc::ItemKind::kRequest: requests_.calls().on_request(from, bytes); break;
     case rpc::ItemKind::kAnswer: requests_.calls().on_answer(from, bytes); break;
-    case rpc::ItemKind::kFounding: founding_.on_stage(from, bytes); break;
+    case rpc::ItemKind::kBootstrap: bootstrapper_.on_stage(from, bytes); break;
     case rpc::ItemKind::kState: replicas_.on_state_mark(from, item.group, bytes); break;
     case rpc::ItemKind::kHeartbeat:
       // A node that is joining the cluster knows no peers yet. Add the sender as a peer, so that
@@ -428,7 +428,7 @@ void Node::on_item(NodeId from, const rpc::FrameItem& item) {
                                                        peers_.all().size() < limits::kNodesMax) {
         (void)peers_.add(from);
       }
-      if (peers_.on_heartbeat(from, bytes, founding_.has_lived())) {
+      if (peers_.on_heartbeat(from, bytes, bootstrapper_.has_seen_election())) {
         replicas_.on_peer_changed(from);
       }
       break;
@@ -456,7 +456,7 @@ void Node::on_link(NodeId peer, bool up) {
   // A leader checks its clock against those of its peers before it timestamps log entries. So send
   // a heartbeat, which carries this node's time, before any Raft message such as a vote.
   if (up && failure().ok() && peers_.contains(peer)) {
-    peers_.greet(peer, founding_.has_lived());
+    peers_.greet(peer, bootstrapper_.has_seen_election());
     turns_.schedule();
   }
   requests_.on_link(peer, up);

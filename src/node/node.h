@@ -131,7 +131,7 @@ class Node final : public state::Proposer,
   [[nodiscard]] Requests& requests() { return requests_; }
   [[nodiscard]] ApplyListeners& listeners() { return listeners_; }
   [[nodiscard]] const Peers& peers() const { return peers_; }
-  [[nodiscard]] const Bootstrapper& founding() const { return founding_; }
+  [[nodiscard]] const Bootstrapper& bootstrapper() const { return bootstrapper_; }
   [[nodiscard]] const Storage& storage() const { return storage_; }
   // Returns the interface for reads that may be served from this node's cache.
   [[nodiscard]] CacheProtocol& cache() const { return caching_; }
@@ -171,7 +171,7 @@ class Node final : public state::Proposer,
                                     ReplicaState state) override;
   void on_role_changed(GroupId id) override;
   void on_destroyed(GroupId id, std::vector<WaitingRead> reads) override;
-  void on_founded_late(GroupId id) override { listeners_.note_changed(id); }
+  void on_bootstrapped_late(GroupId id) override { listeners_.note_changed(id); }
 
   void turn() override;
   bool send_and_flush() override;
@@ -193,10 +193,10 @@ class Node final : public state::Proposer,
   Context context_;
   Storage storage_;  // outlives the groups, whose snapshots may be open
   Replicas replicas_;
-  Bootstrapper founding_;
+  Bootstrapper bootstrapper_;
   PeerOutboxes outboxes_;
   Peers peers_;
-  Ticker ticks_;
+  Ticker ticker_;
   FlushQueue flushes_;
   FlushTimes flush_times_;
   ApplyListeners listeners_;

@@ -318,7 +318,7 @@ TEST_F(OneNode, a_node_with_an_interrupted_bootstrap_asks_its_peers_before_it_st
   options_.initial.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});
   ASSERT_TRUE(start().ok());
   run_for(Duration::seconds(2));
-  EXPECT_TRUE(node_->founding().is_pending());
+  EXPECT_TRUE(node_->bootstrapper().is_pending());
   EXPECT_EQ(node_->group(kGroup), nullptr) << "it would lead alone, and pass for a living cluster";
 }
 
@@ -337,7 +337,7 @@ TEST_F(OneNode, requests_wait_until_the_number_of_groups_is_known_and_are_then_r
              [&](const auto& result, const auto&) { seen.push_back(result.status().to_string()); });
   run_for(Duration::millis(200));
   EXPECT_EQ(seen, std::vector<std::string>());
-  hear_of_cluster(true, 3, 5);
+  receive_bootstrap(true, 3, 5);
   const std::string refusal =
       "unavailable: this node has just learned the cluster's number of groups; retry";
   EXPECT_EQ(seen, (std::vector<std::string>{"5 groups", refusal, refusal}))
@@ -347,21 +347,21 @@ TEST_F(OneNode, requests_wait_until_the_number_of_groups_is_known_and_are_then_r
 
 // Nodes that joined this node's former cluster still know its address.
 TEST_F(OneNode, a_single_initial_member_waits_for_peers_before_it_bootstraps_again) {
-  options_.lone_founder_listens = Duration::seconds(2);
+  options_.lone_bootstrap_delay = Duration::seconds(2);
   ASSERT_TRUE(start().ok());
   run_for(Duration::millis(1'900));
-  EXPECT_TRUE(node_->founding().is_pending());
+  EXPECT_TRUE(node_->bootstrapper().is_pending());
   EXPECT_EQ(node_->group(kGroup), nullptr);
-  hear_of_cluster(false, 2, 2);
-  EXPECT_TRUE(node_->founding().is_pending()) << "somebody else who begins knows nothing";
+  receive_bootstrap(false, 2, 2);
+  EXPECT_TRUE(node_->bootstrapper().is_pending()) << "somebody else who begins knows nothing";
   EXPECT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
 }
 
 TEST_F(OneNode, a_single_initial_member_does_not_bootstrap_if_its_cluster_contacts_it) {
-  options_.lone_founder_listens = Duration::seconds(2);
+  options_.lone_bootstrap_delay = Duration::seconds(2);
   ASSERT_TRUE(start().ok());
-  hear_of_cluster(true, 2, 2);
-  EXPECT_FALSE(node_->founding().is_pending());
+  receive_bootstrap(true, 2, 2);
+  EXPECT_FALSE(node_->bootstrapper().is_pending());
   run_for(Duration::seconds(5));
   EXPECT_EQ(node_->group(kGroup), nullptr);
 }
@@ -371,11 +371,11 @@ TEST_F(OneNode, a_single_initial_member_does_not_bootstrap_if_its_cluster_contac
 TEST_F(OneNode, takes_the_number_of_groups_from_the_cluster_that_it_finds) {
   options_.initial.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});
   ASSERT_TRUE(start().ok());
-  hear_of_cluster(true, 1, kSlots + 1);
-  hear_of_cluster(true, 6, 5);
+  receive_bootstrap(true, 1, kSlots + 1);
+  receive_bootstrap(true, 6, 5);
   EXPECT_EQ(node_->groups(), 2u) << "what makes no sense is ignored";
-  hear_of_cluster(true, 3, 5);
-  EXPECT_FALSE(node_->founding().is_pending());
+  receive_bootstrap(true, 3, 5);
+  EXPECT_FALSE(node_->bootstrapper().is_pending());
   EXPECT_EQ(node_->groups(), 5u);
   EXPECT_EQ(node_->identity().partitions, 3u);
   stop();

@@ -86,10 +86,10 @@ class OneNode : public ::testing::Test {
   }
 
   // Delivers node 2's founding message to a node that is founding a cluster or looking for one.
-  void hear_of_cluster(bool lived, uint64_t partitions, uint64_t groups) {
+  void receive_bootstrap(bool lived, uint64_t partitions, uint64_t groups) {
     std::string frame;
     rpc::begin_frame(frame);
-    const size_t place = rpc::begin_item(frame, rpc::ItemKind::kFounding, GroupId());
+    const size_t place = rpc::begin_item(frame, rpc::ItemKind::kBootstrap, GroupId());
     Writer writer(frame);
     writer.boolean(lived);
     writer.varint(partitions);

@@ -15,7 +15,7 @@ namespace {
 constexpr Duration kSayTimeout = Duration::seconds(2);
 
 // A reconcile pass compares the actual placement with the wanted one. Such passes may use at most
-// 1/kReconcileShare of the event loop's time, even after hurry() has made them more frequent.
+// 1/kReconcileShare of the event loop's time, even after expedite() has made them more frequent.
 constexpr int kReconcileShare = 10;
 
 // Leader balancing transfers at most 1/kBalanceShare of all groups at a time (but at least one
@@ -88,13 +88,13 @@ Placement::Placement(Node& node, env::Clock& clock, env::Timer& timer, Placement
       now_(clock.now()),
       needed_at_(now_) {
   node_.listeners().set_observer([this](GroupId group) {
-    restless_.insert(group);
-    hurry();
+    unreconciled_.insert(group);
+    expedite();
   });
   node_.requests().set_routes([this](GroupId group) { return routes(group); });
   node_.replicas().create(meta::kMetaGroup);
   for (const GroupId group : node_.group_ids()) {
-    restless_.insert(group);
+    unreconciled_.insert(group);
   }
   arm();
 }
@@ -109,8 +109,8 @@ Placement::~Placement() {
 void Placement::arm() {
   const Instant now = clock_.now();
   Duration pause;
-  if (now < hurry_until_) {
-    pause = std::clamp(reconcile_took_ * kReconcileShare, options_.hurry_interval,
+  if (now < expedited_until_) {
+    pause = std::clamp(reconcile_took_ * kReconcileShare, options_.expedited_interval,
                        options_.reconcile_interval);
   } else {
     pause = options_.reconcile_interval;
@@ -124,10 +124,11 @@ void Placement::arm() {
   }));
 }
 
-void Placement::hurry() {
+void Placement::expedite() {
   const Instant now = clock_.now();
-  hurry_until_ = now + options_.reconcile_interval * 2;
-  if (reconcile_timer_ != env::TimerId::kNone && reconcile_at_ > now + options_.hurry_interval) {
+  expedited_until_ = now + options_.reconcile_interval * 2;
+  if (reconcile_timer_ != env::TimerId::kNone &&
+      reconcile_at_ > now + options_.expedited_interval) {
     timer_.cancel(reconcile_timer_);
     arm();
   }
@@ -178,12 +179,12 @@ void Placement::reconcile() {
     adopt(*map);
   }
   destroy_due(*map);
-  const std::vector<GroupId> restless(restless_.begin(), restless_.end());
-  for (const GroupId id : restless) {
+  const std::vector<GroupId> unreconciled(unreconciled_.begin(), unreconciled_.end());
+  for (const GroupId id : unreconciled) {
     if (const meta::Group* const wanted = map->group(id); wanted != nullptr && leads(id)) {
-      (void)attend(*wanted, false);
+      (void)reconcile_group(*wanted, false);
     } else {
-      restless_.erase(id);
+      unreconciled_.erase(id);
       unbalanced_.erase(id);
       led_.erase(id);
     }
@@ -198,7 +199,7 @@ void Placement::reconcile() {
 
 void Placement::adopt(const meta::ClusterMap& map) {
   generation_ = map.generation;
-  hurry();
+  expedite();
   adopt_peers(map);
   turns_ = meta::turns(map, options_.moves_per_node);
   keep_replicas(map);
@@ -213,7 +214,7 @@ void Placement::adopt(const meta::ClusterMap& map) {
       continue;
     }
     if (!is_as_wanted(group, node_.group(group.id)->raft())) {
-      restless_.insert(group.id);
+      unreconciled_.insert(group.id);
     }
     if (!is_balanced(map, group, node_.id())) {
       unbalanced_.insert(group.id);
@@ -264,7 +265,7 @@ void Placement::destroy_due(const meta::ClusterMap& map) {
   for (auto at = leaving_.begin(); at != leaving_.end();) {
     if (now_ - at->second >= options_.destroy_after && !leads(at->first)) {
       node_.replicas().destroy(at->first);
-      restless_.erase(at->first);
+      unreconciled_.erase(at->first);
       unbalanced_.erase(at->first);
       led_.erase(at->first);
       at = leaving_.erase(at);
@@ -338,7 +339,7 @@ std::vector<NodeId> Placement::routes(GroupId id) const {
 
 // ---- as a group's leader -----------------------------------------------------------------------
 
-bool Placement::attend(const meta::Group& wanted, bool may_balance) {
+bool Placement::reconcile_group(const meta::Group& wanted, bool may_balance) {
   Group& group = *node_.group(wanted.id);
   LedGroup& led = led_[wanted.id];
   if (led.term != group.raft().term()) {
@@ -363,7 +364,7 @@ bool Placement::attend(const meta::Group& wanted, bool may_balance) {
   execute_step(step, group, led);
   const bool told = reports_.empty() || reports_.back().group != wanted.id;
   if (was_seen && step.reason == meta::StepReason::kAsWanted && told) {
-    restless_.erase(wanted.id);
+    unreconciled_.erase(wanted.id);
   }
   return step.kind == meta::StepKind::kTransfer && step.reason == meta::StepReason::kBalance;
 }
@@ -402,7 +403,7 @@ void Placement::balance(const meta::ClusterMap& map) {
       continue;
     }
     if (const auto led = led_.find(id); led == led_.end() || now_ >= led->second.balance_at) {
-      if (attend(target, true)) {
+      if (reconcile_group(target, true)) {
         ++moves;
       }
     }
@@ -446,7 +447,7 @@ void Placement::execute_step(const meta::ReconcileStep& step, Group& group, LedG
       // If Raft rejects the change (uncommitted entries, a transfer in progress), the next pass
       // retries.
       (void)group.propose_config(change_of(step));
-      hurry();
+      expedite();
       return;
     case meta::StepKind::kTransfer:
       if (step.reason == meta::StepReason::kBalance) {
@@ -494,10 +495,10 @@ void Placement::found_cluster() {
       here->raft().term_at(here->applied()) != here->raft().term()) {
     return;
   }
-  if (const std::optional<meta::Bootstrap> bootstrap = node_.founding().first_map()) {
+  if (const std::optional<meta::Bootstrap> bootstrap = node_.bootstrapper().first_map()) {
     uint8_t level = node_.peers().level_of(node_.id());
-    for (const meta::NodeSpec& founder : bootstrap->nodes) {
-      level = std::min(level, node_.peers().level_of(founder.id));
+    for (const meta::NodeSpec& initial_member : bootstrap->nodes) {
+      level = std::min(level, node_.peers().level_of(initial_member.id));
     }
     saying_ = true;
     propose_at_level(*bootstrap, level, [this](const meta::Answer& answer) {

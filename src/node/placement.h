@@ -14,9 +14,9 @@
 //
 // A reconcile pass compares the actual placement with the wanted one every `reconcile_interval`. It
 // is cheap while nothing changes, because it examines only the groups that this node leads and that
-// differ from the map (`restless_`). During a sequence of steps, as when a new node receives one
-// replica after another, passes run every `hurry_interval`, but use at most a tenth of the event
-// loop's time.
+// differ from the map (`unreconciled_`). During a sequence of steps, as when a new node receives
+// one replica after another, passes run every `expedited_interval`, but use at most a tenth of the
+// event loop's time.
 //
 // Invariants:
 //   1. A replica is destroyed only after the rules in meta/plan.h have continuously allowed that
@@ -51,7 +51,7 @@ struct PlacementOptions {
   meta::Addresses self;
   meta::NodeLocation site;
   Duration reconcile_interval = Duration::millis(100);
-  Duration hurry_interval = Duration::millis(10);
+  Duration expedited_interval = Duration::millis(10);
   // The leader of group 0 marks a node as dead after missing its heartbeats for dead_after, and as
   // alive again after receiving them for alive_after.
   Duration dead_after = Duration::seconds(10);
@@ -66,7 +66,7 @@ struct PlacementOptions {
   // group's whole state over the network.
   uint32_t moves_per_node = 2;
   // A removed node may exit once no group has needed it for this long.
-  Duration dismissed_after = Duration::seconds(5);
+  Duration exit_after = Duration::seconds(5);
 };
 
 class Placement {
@@ -101,13 +101,13 @@ class Placement {
   [[nodiscard]] bool removed() const;
   // True if this node has been removed and may exit. A removed node keeps running as long as a
   // group still needs its vote.
-  [[nodiscard]] bool dismissed() const {
-    return removed() && now_ - needed_at_ >= options_.dismissed_after;
+  [[nodiscard]] bool may_exit() const {
+    return removed() && now_ - needed_at_ >= options_.exit_after;
   }
   // True if this node has no placement work left. Each group that it leads has the wanted members
   // and leader, and has reported them to the meta group. No local replica waits to be destroyed.
   [[nodiscard]] bool at_rest() const {
-    return restless_.empty() && unbalanced_.empty() && leaving_.empty();
+    return unreconciled_.empty() && unbalanced_.empty() && leaving_.empty();
   }
 
  private:
@@ -126,14 +126,14 @@ class Placement {
 
   void reconcile();
   // Runs the reconcile passes more often for a while, because more placement changes are likely.
-  void hurry();
+  void expedite();
   void adopt(const meta::ClusterMap& map);
   void adopt_peers(const meta::ClusterMap& map);
   void keep_replicas(const meta::ClusterMap& map);
   void destroy_due(const meta::ClusterMap& map);
   // Takes the next step towards the wanted placement for a group that this node leads. Returns true
   // if that step is a leadership transfer to balance the leaders.
-  bool attend(const meta::Group& wanted, bool may_balance);
+  bool reconcile_group(const meta::Group& wanted, bool may_balance);
   void balance(const meta::ClusterMap& map);
   [[nodiscard]] meta::LeaderView view_of(const meta::Group& wanted, const Group& group,
                                          const LedGroup& led, bool may_balance) const;
@@ -160,7 +160,7 @@ class Placement {
   env::TimerId reconcile_timer_ = env::TimerId::kNone;
   Instant now_;
   Instant reconcile_at_;  // when the timer fires
-  Instant hurry_until_;
+  Instant expedited_until_;
   Duration reconcile_took_;
 
   uint64_t generation_ = 0;  // the generation of the map that adopt() last processed
@@ -170,7 +170,7 @@ class Placement {
   std::vector<GroupId> turns_;
   // The groups whose placement may differ from the cluster map. The next reconcile pass checks
   // them.
-  std::set<GroupId> restless_;
+  std::set<GroupId> unreconciled_;
   std::set<GroupId> unbalanced_;  // groups led here whose preferred leader is another node
   GroupId balanced_last_;         // the next balance() continues after this group
   std::set<NodeId> arriving_;     // nodes that still wait for replicas

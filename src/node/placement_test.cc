@@ -258,7 +258,7 @@ TEST(placement_of_quiet_groups, a_live_node_that_is_removed_by_force_leaves_its_
   cluster.removed_ = {NodeId(4)};
   ASSERT_TRUE(cluster.command(NodeId(1), meta::RemoveNode{NodeId(4), true}).ok());
   const Placement& placement = *cluster.machines_.at(NodeId(4))->placement;
-  EXPECT_TRUE(cluster.run_until(Duration::seconds(30), [&] { return placement.dismissed(); }));
+  EXPECT_TRUE(cluster.run_until(Duration::seconds(30), [&] { return placement.may_exit(); }));
   EXPECT_TRUE(cluster.settles(Duration::seconds(10))) << cluster.unfinished();
 }
 
@@ -367,7 +367,7 @@ TEST_F(PlacementTest, a_node_learns_of_its_removal_even_if_it_was_offline) {
   for (const NodeId id : removed_) {
     const Placement& placement = *machines_.at(id)->placement;
     EXPECT_TRUE(run_until(Duration::seconds(3), [&] { return placement.removed(); })) << id.value();
-    EXPECT_TRUE(run_until(Duration::seconds(10), [&] { return placement.dismissed(); }))
+    EXPECT_TRUE(run_until(Duration::seconds(10), [&] { return placement.may_exit(); }))
         << id.value();
   }
   EXPECT_FALSE(machines_.at(NodeId(1))->placement->removed());
@@ -382,9 +382,9 @@ TEST_F(PlacementTest, a_node_that_was_removed_by_force_stays_for_as_long_as_it_i
   }  // node 2 may have led group 0
   const Placement& placement = *machines_.at(NodeId(3))->placement;
   ASSERT_TRUE(run_until(Duration::seconds(3), [&] { return placement.removed(); }));
-  EXPECT_FALSE(run_until(Duration::seconds(20), [&] { return placement.dismissed(); }));
+  EXPECT_FALSE(run_until(Duration::seconds(20), [&] { return placement.may_exit(); }));
   start(NodeId(2));
-  EXPECT_TRUE(run_until(Duration::seconds(30), [&] { return placement.dismissed(); }));
+  EXPECT_TRUE(run_until(Duration::seconds(30), [&] { return placement.may_exit(); }));
   EXPECT_TRUE(settles(Duration::seconds(10))) << unfinished();
   EXPECT_EQ(lost(NodeId(1)), "");
 }

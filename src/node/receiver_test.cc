@@ -206,7 +206,7 @@ TEST_F(Receiver, placement_never_exposes_partly_restored_cluster_metadata) {
   Placement placement(*node_, *clock_, *timer_, {});
   state::GroupMachine machine(registry_, kMeta);
   meta::Principal last;
-  std::vector<meta::Command> commands = {*node_->founding().first_map()};
+  std::vector<meta::Command> commands = {*node_->bootstrapper().first_map()};
   for (int i = 0; i < 20; ++i) {
     last.name = "user" + std::to_string(10 + i);
     last.hash = "a hash";

@@ -179,10 +179,10 @@ class LaidTest : public ::testing::Test {
 
   [[nodiscard]] bool lay() {
     file_->queued.push_back({0, {block_}, SyncMode::kData, nullptr, Status()});
-    const bool laid = file_->lay_batch();
+    const bool is_direct_write = file_->lay_batch();
     file_->running.clear();
     file_->queued.clear();
-    return laid;
+    return is_direct_write;
   }
   [[nodiscard]] std::string content() const {
     std::string bytes(2 * kBlock, '\0');
@@ -199,21 +199,21 @@ TEST_F(LaidTest, a_short_direct_write_is_repeated_through_the_page_cache) {
   for (const int result : {0, 512, -ENOMEM}) {
     ASSERT_TRUE(lay());
     ASSERT_EQ(::ftruncate(file_->descriptor, 0), 0);
-    EXPECT_TRUE(file_->finish_laid(result).ok());
+    EXPECT_TRUE(file_->finish_direct_write(result).ok());
     EXPECT_EQ(content(), block_) << result;
   }
 }
 
 TEST_F(LaidTest, direct_io_is_disabled_once_the_device_refuses_it) {
   ASSERT_TRUE(lay());
-  EXPECT_TRUE(file_->finish_laid(-EINVAL).ok());
+  EXPECT_TRUE(file_->finish_direct_write(-EINVAL).ok());
   EXPECT_EQ(content(), block_);
   EXPECT_FALSE(lay());
 }
 
 TEST_F(LaidTest, a_write_that_the_device_failed_is_not_retried) {
   ASSERT_TRUE(lay());
-  EXPECT_FALSE(file_->finish_laid(-EIO).ok());
+  EXPECT_FALSE(file_->finish_direct_write(-EIO).ok());
   EXPECT_EQ(content(), "");
 }
 
@@ -226,13 +226,13 @@ TEST_F(LaidTest, a_read_during_a_direct_write_is_served_from_the_write_buffer) {
   EXPECT_EQ(out.substr(0, kBlock), block_);
   EXPECT_EQ(reader.read(kBlock - 3, std::span<char>(out).first(8)).value(), 3u);
   EXPECT_EQ(reader.read(kBlock, out).value(), 0u);
-  EXPECT_TRUE(file_->finish_laid(static_cast<int>(kBlock)).ok());
+  EXPECT_TRUE(file_->finish_direct_write(static_cast<int>(kBlock)).ok());
   EXPECT_EQ(reader.read(0, out).value(), 11u);
 }
 
 TEST_F(LaidTest, direct_writes_work_again_after_the_buffer_was_released) {
   ASSERT_TRUE(lay());
-  EXPECT_TRUE(file_->finish_laid(static_cast<int>(kBlock)).ok());
+  EXPECT_TRUE(file_->finish_direct_write(static_cast<int>(kBlock)).ok());
   file_->past.release();
   EXPECT_TRUE(file_->past.bytes().empty());
   EXPECT_TRUE(lay());

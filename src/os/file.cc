@@ -252,7 +252,7 @@ bool FileState::lay_batch() {
     return false;
   }
   running.swap(queued);
-  laid = true;
+  is_direct_write = true;
   return true;
 }
 
@@ -260,8 +260,8 @@ bool FileState::lay_batch() {
 // written, or -errno. A short or failed write (except for EIO) is repeated as an ordinary write
 // with a sync. That uses our own copy of the data (`past`), because the caller's buffers may have
 // been freed if the File was destroyed meanwhile.
-Status FileState::finish_laid(int result) {
-  laid = false;
+Status FileState::finish_direct_write(int result) {
+  is_direct_write = false;
   if (result == static_cast<int>(past.bytes().size())) {
     return {};
   }
@@ -500,7 +500,7 @@ Result<size_t> File::read(uint64_t offset, std::span<char> out) {
     }
     filled += static_cast<size_t>(n);
   }
-  if (state_->laid) {
+  if (state_->is_direct_write) {
     return state_->past.show(offset, out, filled);
   }
   return filled;

@@ -135,7 +135,7 @@ struct FileState {
   // Completes a direct write, given the kernel's result: the number of bytes written, or a negative
   // errno. An incomplete or rejected write is repeated through the page cache and synced. Returns
   // success if the data is durable.
-  [[nodiscard]] Status finish_laid(int result);
+  [[nodiscard]] Status finish_direct_write(int result);
   // Records the result of the batch's sync. A failure makes the file permanently broken.
   void finish_sync(const Status& status);
   // Runs the callbacks of the batch in order; they may write to the file and close it. Returns the
@@ -154,8 +154,8 @@ struct FileState {
   std::vector<Write> running;
   // The buffer for direct writes, which bypass the page cache.
   DirectWriter past;
-  bool laid = false;     // true while `running` is a direct write from the buffer `past`
-  bool unsynced = true;  // earlier writes, even of another process, may be unsynced
+  bool is_direct_write = false;  // true while `running` is a direct write from the buffer `past`
+  bool unsynced = true;          // earlier writes, even of another process, may be unsynced
   Status broken;
   bool open = true;        // false once the File is destroyed; callbacks no longer run then
   bool scheduled = false;  // the engine will start the queued writes in this iteration of the loop

@@ -206,7 +206,7 @@ bool PeerLink::take_hello() {
   if (state_ == State::kClosed) {
     return false;  // a callback in on_hello() closed this link
   }
-  if (!dialled_ && refusal != CloseReason::kTwin) {
+  if (!dialled_ && refusal != CloseReason::kDuplicateId) {
     greet();  // reply even when refusing, so that the dialling side sees the mismatch too
   }
   if (refusal.has_value()) {
@@ -273,7 +273,7 @@ void PeerLink::push(std::string frame, SendPriority order) {
 }
 
 void PeerLink::queue(OutgoingFrame outgoing) {
-  spoke_ = true;
+  has_sent_ = true;
   queued_bytes_ += outgoing.size();
   auto place = outgoing_.end();
   if (outgoing.order == SendPriority::kFirst) {
@@ -387,10 +387,10 @@ void PeerLink::tick(int silent_ticks_max) {
     end(CloseReason::kSilent);
     return;
   }
-  if (!std::exchange(spoke_, false) && outgoing_.empty()) {
+  if (!std::exchange(has_sent_, false) && outgoing_.empty()) {
     queue(OutgoingFrame{frame_header({}), kFrameHeaderBytes, {}});
     flush();
-    spoke_ = false;
+    has_sent_ = false;
   }
 }
 

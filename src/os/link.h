@@ -38,13 +38,13 @@ namespace quorate::os {
 class PeerLink;
 
 enum class CloseReason : uint8_t {
-  kBroken,     // the peer or the network closed the connection
-  kRefused,    // the hello was not acceptable
-  kDuplicate,  // another connection to the same node is kept
-  kTwin,       // two processes claim the same node number
-  kTls,        // the handshake failed
-  kTimeout,    // no hello in time
-  kSilent,     // nothing was received for too long
+  kBroken,       // the peer or the network closed the connection
+  kRefused,      // the hello was not acceptable
+  kDuplicate,    // another connection to the same node is kept
+  kDuplicateId,  // two processes claim the same node number
+  kTls,          // the handshake failed
+  kTimeout,      // no hello in time
+  kSilent,       // nothing was received for too long
   kCorrupt,
   kOversized,
 };
@@ -153,7 +153,7 @@ class PeerLink final : public std::enable_shared_from_this<PeerLink> {
   size_t queued_bytes_ = 0;
   std::string tls_record_;  // the bytes of the TLS write in progress
   bool writing_ = false;    // true while the socket is full or a TLS write is in progress
-  bool spoke_ = false;      // something was queued since the last tick
+  bool has_sent_ = false;   // something was queued since the last tick
   bool heard_ = false;
   bool proven_ = false;
   int silent_ticks_ = 0;

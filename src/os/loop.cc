@@ -30,9 +30,9 @@ namespace asio = boost::asio;
 constexpr int kHandlersPerTurn = 512;
 constexpr Duration kClientsMin = Duration::millis(5);
 constexpr Duration kTakeInMax = Duration::millis(60);
-// The initial and maximum value of spin_luck_, a score of how useful busy-polling has been. The
+// The initial and maximum value of spin_score_, a score of how useful busy-polling has been. The
 // score rises by one when polling finds work, and falls by one when it does not.
-constexpr int kSpinLuckMax = 8;
+constexpr int kSpinScoreMax = 8;
 // If busy-polling keeps finding no work, the loop tries it only once in this many waits.
 constexpr uint32_t kSpinRetryWaits = 64;
 
@@ -70,7 +70,7 @@ struct Loop::Reactor {
 };
 
 Loop::Loop(Options options)
-    : options_(options), reactor_(std::make_unique<Reactor>()), spin_luck_(kSpinLuckMax) {
+    : options_(options), reactor_(std::make_unique<Reactor>()), spin_score_(kSpinScoreMax) {
   listen_for_wake();
   listen_for_alarm();
 }
@@ -228,7 +228,7 @@ bool Loop::worth_spinning() {
     --yields_to_skip_;
     return false;
   }
-  if (spin_luck_ > 0) {
+  if (spin_score_ > 0) {
     return true;
   }
   if (++spins_skipped_ < kSpinRetryWaits) {
@@ -252,9 +252,9 @@ bool Loop::spin() {
   } while (!found && yield() && clock_.now() < end);
   spin_permit().clear(std::memory_order_release);
   if (found) {
-    spin_luck_ = std::min(spin_luck_ + 1, kSpinLuckMax);
+    spin_score_ = std::min(spin_score_ + 1, kSpinScoreMax);
   } else {
-    spin_luck_ = std::max(spin_luck_ - 1, 0);
+    spin_score_ = std::max(spin_score_ - 1, 0);
   }
   // The loop must stay awake if polling found work or if a timer is due.
   return found || timers_.next() <= end;

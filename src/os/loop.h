@@ -282,7 +282,7 @@ class Loop final : public env::Timer {
   std::array<std::vector<Callback>, 4> deferred_;
   std::vector<Callback> running_;  // the callbacks being run; reused for its capacity
   Counters counters_;
-  int spin_luck_;
+  int spin_score_;
   uint32_t spins_skipped_ = 0;
   bool gives_way_ = false;
   uint32_t yields_to_skip_ = 0;

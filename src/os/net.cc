@@ -102,7 +102,7 @@ class Net::Core final : public LinkOwner {
   };
   // Returns a peer that has recently rejected this process for using the same node number as
   // another process. Returns null if there is no such peer.
-  [[nodiscard]] const Peer* refuser() const;
+  [[nodiscard]] const Peer* rejecting_peer() const;
 
   Loop& loop_;
   Options options_;
@@ -352,11 +352,11 @@ std::optional<CloseReason> Net::Core::on_hello(PeerLink& link, const Hello& hell
     if (!settled_) {
       withdraw();
     }
-    return CloseReason::kTwin;
+    return CloseReason::kDuplicateId;
   }
-  if (!settled_ && refuser() != nullptr) {
+  if (!settled_ && rejecting_peer() != nullptr) {
     // Another peer has reported that our node number is already in use, so refuse this link too.
-    return CloseReason::kTwin;
+    return CloseReason::kDuplicateId;
   }
   std::shared_ptr<PeerLink> older = peer.link;
   // A second process claims this peer's node number. Keep the link to the first process, and send
@@ -365,7 +365,7 @@ std::optional<CloseReason> Net::Core::on_hello(PeerLink& link, const Hello& hell
     if (!link.dialled()) {
       link.greet(older->address());
     }
-    return CloseReason::kTwin;
+    return CloseReason::kDuplicateId;
   }
   if (older != nullptr && !newer_wins(*older, link, hello)) {
     return CloseReason::kDuplicate;
@@ -434,7 +434,7 @@ void Net::Core::count(CloseReason end) {
     case CloseReason::kTimeout: return;
     case CloseReason::kRefused: ++counters_.refused_hello; return;
     case CloseReason::kDuplicate: ++counters_.links_replaced; return;
-    case CloseReason::kTwin: ++counters_.refused_twins; return;
+    case CloseReason::kDuplicateId: ++counters_.refused_duplicate_ids; return;
     case CloseReason::kTls: ++counters_.refused_tls; return;
     case CloseReason::kSilent: ++counters_.silent; return;
     case CloseReason::kCorrupt: ++counters_.corrupt; return;
@@ -442,7 +442,7 @@ void Net::Core::count(CloseReason end) {
   }
 }
 
-const Net::Core::Peer* Net::Core::refuser() const {
+const Net::Core::Peer* Net::Core::rejecting_peer() const {
   const Instant now = loop_.clock().now();
   for (const auto& [id, peer] : peers_) {
     if (!peer.other.empty() && now - peer.other_at < kRefusalStands) {
@@ -507,7 +507,7 @@ void Net::Core::withdraw() {
   }
   const ObjectLifetime::Observer alive = lifetime_.observe();
   for (const std::shared_ptr<PeerLink>& link : links) {
-    link->end(CloseReason::kTwin);
+    link->end(CloseReason::kDuplicateId);
     if (!alive) {
       return;
     }
@@ -530,8 +530,8 @@ void Net::Core::tick() {
       links.push_back(peer.link);
       if (peer.link->proven()) {
         peer.redial = options_.redial_min;
-        settled_ =
-            settled_ || (refuser() == nullptr && loop_.clock().now() - begun_ >= kRefusalStands);
+        settled_ = settled_ ||
+                   (rejecting_peer() == nullptr && loop_.clock().now() - begun_ >= kRefusalStands);
       }
     }
   }
@@ -580,11 +580,11 @@ bool Net::linked(NodeId peer) const {
 }
 
 std::string Net::other_process() const {
-  const Core::Peer* const refuser = core_->refuser();
-  if (refuser == nullptr) {
+  const Core::Peer* const rejecting_peer = core_->rejecting_peer();
+  if (rejecting_peer == nullptr) {
     return "";
   }
-  return refuser->other;
+  return rejecting_peer->other;
 }
 
 uint16_t Net::port() const {

@@ -64,13 +64,13 @@ class Net final : public env::Net {
     uint64_t dropped_size = 0;  // empty or oversized frames
     uint64_t links_up = 0;
     uint64_t links_down = 0;
-    uint64_t links_replaced = 0;  // duplicate connections that were closed
-    uint64_t refused_hello = 0;   // links refused for a wrong cluster, node or version
-    uint64_t refused_twins = 0;   // rejections, by either side, of a duplicate node number
-    uint64_t refused_tls = 0;     // links refused for a missing or wrong certificate
-    uint64_t corrupt = 0;         // links closed for a bad checksum
-    uint64_t oversized = 0;       // links closed for a frame above the size limit
-    uint64_t silent = 0;          // links closed after Options::dead_after without data
+    uint64_t links_replaced = 0;         // duplicate connections that were closed
+    uint64_t refused_hello = 0;          // links refused for a wrong cluster, node or version
+    uint64_t refused_duplicate_ids = 0;  // rejections, by either side, of a duplicate node number
+    uint64_t refused_tls = 0;            // links refused for a missing or wrong certificate
+    uint64_t corrupt = 0;                // links closed for a bad checksum
+    uint64_t oversized = 0;              // links closed for a frame above the size limit
+    uint64_t silent = 0;                 // links closed after Options::dead_after without data
   };
 
   [[nodiscard]] static Result<std::unique_ptr<Net>> open(Loop& loop, Options options);

@@ -25,7 +25,7 @@ TEST(Net, another_process_of_a_node_is_refused_until_the_first_is_gone) {
     RawPeer second(station.port());
     second.greet(Hello{kWireVersion, kCluster, 6, NodeId(2), NodeId(1)});
     EXPECT_TRUE(wait_until([&] { return second.closed(); })) << row.how;
-    EXPECT_EQ(station.counters().refused_twins, 1u) << row.how;
+    EXPECT_EQ(station.counters().refused_duplicate_ids, 1u) << row.how;
     EXPECT_EQ(station.ups(NodeId(2)), 1) << row.how;
     if (row.closes) {
       first.reset();
@@ -54,8 +54,9 @@ TEST(Net, a_duplicate_process_is_also_refused_on_outgoing_connections) {
   first.meet(peer);
   ASSERT_TRUE(wait_until([&] { return peer.linked(NodeId(2)); }));
   second.meet(peer);
-  EXPECT_TRUE(wait_until(
-      [&] { return first.counters().refused_twins + second.counters().refused_twins >= 3; }));
+  EXPECT_TRUE(wait_until([&] {
+    return first.counters().refused_duplicate_ids + second.counters().refused_duplicate_ids >= 3;
+  }));
   EXPECT_EQ(peer.ups(NodeId(2)), 1);
   EXPECT_NE(first.linked(NodeId(1)), second.linked(NodeId(1)));
 }

@@ -191,7 +191,7 @@ inline void expect_that_the_second_waits(ThreadedNode& peer, std::unique_ptr<Thr
   EXPECT_EQ(first->on_loop([](Net& net) { return net.other_process(); }), "");
   second.meet(peer);
   const auto other = [&] { return second.on_loop([](Net& net) { return net.other_process(); }); };
-  EXPECT_TRUE(wait_until([&] { return second.counters().refused_twins >= 3; }));
+  EXPECT_TRUE(wait_until([&] { return second.counters().refused_duplicate_ids >= 3; }));
   EXPECT_EQ(other().rfind("127.0.0.1:", 0), 0u) << other();
   EXPECT_EQ(second.ups(peer.id), 0);
   EXPECT_EQ(peer.downs(second.id), 0);

@@ -39,7 +39,7 @@ constexpr unsigned kRingEntries = 64;
 // Makes the file's current batch of writes durable with a blocking system call, without io_uring.
 // As in an io_uring completion, the result is a negative errno on failure.
 int sync_here(const FileState& file) {
-  if (!file.laid) {
+  if (!file.is_direct_write) {
     return ::fdatasync(file.descriptor) == 0 ? 0 : -errno;
   }
   const std::string_view bytes = file.past.bytes();
@@ -84,7 +84,7 @@ class UringEngine final : public IoEngine, public std::enable_shared_from_this<U
   void start(const std::shared_ptr<FileState>& file, bool alone);
   void sync_in_loop(const std::shared_ptr<FileState>& file);
   void sync_by_ring(const std::shared_ptr<FileState>& file);
-  void note_laid(const std::shared_ptr<FileState>& file);
+  void note_direct_write(const std::shared_ptr<FileState>& file);
   void submit();
   // Moves what the kernel has completed from in_flight_ to finished_.
   void collect();
@@ -107,7 +107,7 @@ class UringEngine final : public IoEngine, public std::enable_shared_from_this<U
   Files scheduled_;
   Files in_flight_;
   Files finished_;
-  std::weak_ptr<FileState> last_laid_;
+  std::weak_ptr<FileState> last_direct_;
 };
 
 Status UringEngine::prepare() {
@@ -170,7 +170,7 @@ void UringEngine::start(const std::shared_ptr<FileState>& file, bool alone) {
   }
   const size_t bytes = count(*file);
   if (file->lay_batch()) {
-    note_laid(file);
+    note_direct_write(file);
   } else if (!file->write_batch()) {
     finished_.push_back(file);
     return;
@@ -189,14 +189,14 @@ void UringEngine::start(const std::shared_ptr<FileState>& file, bool alone) {
 
 // Records that `file` has started a direct write. If the previous direct write went to another
 // file, the log has moved to a new segment, so the previous file's aligned buffer is freed.
-void UringEngine::note_laid(const std::shared_ptr<FileState>& file) {
+void UringEngine::note_direct_write(const std::shared_ptr<FileState>& file) {
   ++counters_.past_cache;
-  const std::shared_ptr<FileState> before = last_laid_.lock();
+  const std::shared_ptr<FileState> before = last_direct_.lock();
   if (before != file) {
-    if (before != nullptr && !before->laid) {
+    if (before != nullptr && !before->is_direct_write) {
       before->past.release();
     }
-    last_laid_ = file;
+    last_direct_ = file;
   }
 }
 
@@ -218,7 +218,7 @@ void UringEngine::sync_by_ring(const std::shared_ptr<FileState>& file) {
     sync_in_loop(file);
     return;
   }
-  if (file->laid) {
+  if (file->is_direct_write) {
     const std::string_view bytes = file->past.bytes();
     ::io_uring_prep_write(entry, file->past.descriptor(), bytes.data(),
                           static_cast<unsigned>(bytes.size()), file->past.offset());
@@ -271,8 +271,8 @@ void UringEngine::complete(FileState& file, int result) {
   if (file.small) {
     pace_.took(took);
   }
-  if (file.laid) {
-    file.finish_sync(file.finish_laid(result));
+  if (file.is_direct_write) {
+    file.finish_sync(file.finish_direct_write(result));
   } else {
     if (result >= 0) {
       file.finish_sync(Status());
@@ -303,10 +303,12 @@ void UringEngine::answer() {
 // completes. If the memory were freed earlier, garbage could be written into a disk block that also
 // holds older, durable data.
 void UringEngine::wait_for_writes() {
-  const auto laid = [](const std::shared_ptr<FileState>& file) { return file->laid; };
+  const auto is_direct_write = [](const std::shared_ptr<FileState>& file) {
+    return file->is_direct_write;
+  };
   const size_t unsubmitted = ::io_uring_sq_ready(&ring_);
   while (in_flight_.size() > unsubmitted &&
-         std::any_of(in_flight_.begin(), in_flight_.end(), laid)) {
+         std::any_of(in_flight_.begin(), in_flight_.end(), is_direct_write)) {
     io_uring_cqe* entry = nullptr;
     const int rc = ::io_uring_wait_cqe(&ring_, &entry);
     ASSERT(rc == 0 || rc == -EINTR, "io_uring_wait_cqe() failed");

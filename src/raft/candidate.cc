@@ -28,7 +28,7 @@ void Node::Core::arm_election() {
   const Duration spread = timeout_max - timeout_min;
   const int64_t jitter = spread.nanos() > 0 ? prng.between(0, spread.nanos() - 1) : 0;
   // 64 bits avoid an overflow: a user may choose any priority, and INT32_MIN stands for "none".
-  const auto behind = static_cast<int64_t>(greatest_priority) - options.priority;
+  const auto behind = static_cast<int64_t>(highest_priority) - options.priority;
   const int steps = static_cast<int>(std::clamp<int64_t>(behind, 0, 4));
   const Duration wait = timeout_min + Duration::nanos(jitter) + spread * steps;
   election_deadline = now + wait * timeout_factor();

@@ -54,7 +54,7 @@ struct Follower {
   // True once the leader has reported that a quorum answered a round after `first_round`. A replica
   // that has lost data may have forgotten a newer term, so it needs this proof that the leader is
   // not deposed; see end_suspicion().
-  bool vouched = false;
+  bool is_quorum_confirmed = false;
   std::vector<ForwardedRead> reads;
 };
 
@@ -91,7 +91,7 @@ struct Leader {
   // The time of the last activity. The group stops its heartbeats (goes quiet) once it has been
   // idle for Options::quiet_after.
   Instant busy_at;
-  Instant beat_at;             // when the last round of heartbeats was sent
+  Instant last_heartbeat_at;   // when the last round of heartbeats was sent
   Instant check_at;            // when to check next that a quorum is still responding
   Index first;                 // the first entry of this leader's term
   Index withheld;              // the last of Options::withheld before `first`, or zero
@@ -153,10 +153,10 @@ struct Node::Core {
   [[nodiscard]] bool has_ready() const;
   void take_ready(Ready& ready);
   void take_durable(Ready& ready);
-  void take_duties(ReadyState& duties);
-  void take_newest(ReadyState& duties);
+  void take_ready_state(ReadyState& ready_state);
+  void take_newest(ReadyState& ready_state);
   [[nodiscard]] bool take_commit(Index& index);
-  void save_state(ReadyState& duties);
+  void save_state(ReadyState& ready_state);
   [[nodiscard]] bool at_ease() const;
   [[nodiscard]] Index appliable() const;
   void on_persisted(const PersistPoint& point);
@@ -188,8 +188,8 @@ struct Node::Core {
   void on_timeout_now(NodeId from);
 
   // ---- follower.cc ----------------------------------------------------------------------------
-  [[nodiscard]] bool hear_leader(NodeId from);
-  void hear(Follower& follower);
+  [[nodiscard]] bool accept_leader(NodeId from);
+  void note_leader_contact(Follower& follower);
   void on_append(NodeId from, Append& append);
   [[nodiscard]] bool agrees(const Append& append) const;
   void doubt_leader(NodeId leader);
@@ -255,8 +255,10 @@ struct Node::Core {
   void send_append(Progress& peer, Entries entries);
   void on_append_answer(Progress& peer, const AppendAnswer& answer);
   void on_acknowledgement(Progress& peer, Index index);
-  [[nodiscard]] bool propose_single(SingleAppend& append, Receivers& followers, ReadyState& duties);
-  [[nodiscard]] bool accept_single(const SingleAppend& append, NodeId from, ReadyState& duties);
+  [[nodiscard]] bool propose_single(SingleAppend& append, Receivers& followers,
+                                    ReadyState& ready_state);
+  [[nodiscard]] bool accept_single(const SingleAppend& append, NodeId from,
+                                   ReadyState& ready_state);
   [[nodiscard]] bool acknowledged(const Acknowledgement& answer, NodeId from);
   void on_log_read(NodeId peer, Index first, Entries entries);
   void on_link(NodeId peer, bool up);
@@ -296,10 +298,10 @@ struct Node::Core {
   Term term;
   Index commit;
   Index applied;
-  Index commit_told;   // the commit index last reported in a Ready, for the caller to apply
-  Index commit_saved;  // the commit index in the last hard state
-  Instant now;         // the latest time passed to any call
-  Stamp stamp;         // timestamp of the newest entry seen
+  Index commit_reported;  // the commit index last reported in a Ready, for the caller to apply
+  Index commit_saved;     // the commit index in the last hard state
+  Instant now;            // the latest time passed to any call
+  Stamp stamp;            // timestamp of the newest entry seen
   // Each Ready has a sequence number. These fields identify, in order: the last Ready handed out,
   // the Ready that contained the current term and vote, and the last Ready that is durable.
   uint64_t ready_number = 0;
@@ -309,9 +311,9 @@ struct Node::Core {
   std::unique_ptr<IncomingSnapshot> receiving;
   std::unique_ptr<Ready> outbox;  // allocated on first use
   NodeId vote;
-  bool spoken = false;       // true if the outbox may contain something
-  bool state_dirty = false;  // the term or vote has changed since the last Ready
-  bool pump_due = false;     // the leader may have entries or a snapshot chunk to send
+  bool may_have_output = false;  // true if the outbox may contain something
+  bool state_dirty = false;      // the term or vote has changed since the last Ready
+  bool pump_due = false;         // the leader may have entries or a snapshot chunk to send
   // A leader whose log lacks an entry that is committed here, and the term in which this replica
   // noticed it. This can happen after a disk was restored from an old copy; see doubt_leader().
   NodeId doubted_leader;
@@ -334,7 +336,7 @@ struct Node::Core {
   Instant election_deadline;
   Instant repair_at = Instant::never();
   Prng prng;
-  int greatest_priority = 0;  // the highest priority among the voters
+  int highest_priority = 0;  // the highest priority among the voters
   std::variant<Follower, Candidate, Leader> role;
   Options options;
   PeerTiming timing;

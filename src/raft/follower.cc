@@ -27,7 +27,7 @@ bool well_ordered(const Append& append, Term leaders) {
 }  // namespace
 
 // Records a message from the leader. Returns false if the sender cannot be this term's leader.
-bool Node::Core::hear_leader(NodeId from) {
+bool Node::Core::accept_leader(NodeId from) {
   if (std::holds_alternative<Leader>(role)) {
     return false;
   }
@@ -43,12 +43,12 @@ bool Node::Core::hear_leader(NodeId from) {
     return false;
   }
   if (from != doubted_leader) {
-    hear(follower);
+    note_leader_contact(follower);
   }
   return true;
 }
 
-void Node::Core::hear(Follower& follower) {
+void Node::Core::note_leader_contact(Follower& follower) {
   contact = now;
   follower.quiet = false;
   arm_election();
@@ -201,40 +201,41 @@ void Node::Core::follow_commit(Index leader_commit) {
   commit_to(std::min(follower.leader_commit, follower.matched));
 }
 
-void Node::Core::on_heartbeat(NodeId from, const Heartbeat& beat) {
+void Node::Core::on_heartbeat(NodeId from, const Heartbeat& heartbeat) {
   if (from == doubted_leader) {
     // This leader lacks an entry that is committed here, because some disk was restored from an old
     // copy. If the leader has nevertheless committed an entry of its own term, a majority follows
     // its history, and this replica is the one that diverged.
-    diverged = diverged || (doubted_in == term && beat.commit_term == term);
+    diverged = diverged || (doubted_in == term && heartbeat.commit_term == term);
     return;
   }
   auto& follower = std::get<Follower>(role);
-  greatest_priority = beat.greatest_priority;
+  highest_priority = heartbeat.highest_priority;
   if (receiving == nullptr || !receiving->last) {
-    follow_commit(beat.commit);
+    follow_commit(heartbeat.commit);
   }
-  if (beat.round > 0 && follower.first_round == 0) {
-    follower.first_round = beat.round;
+  if (heartbeat.round > 0 && follower.first_round == 0) {
+    follower.first_round = heartbeat.round;
   }
-  follower.vouched |= follower.first_round > 0 && beat.settled_round > follower.first_round;
+  follower.is_quorum_confirmed |=
+      follower.first_round > 0 && heartbeat.settled_round > follower.first_round;
   end_suspicion();
   give_up_snapshot();
-  // With `beat.quiet`, the leader announces that the group is idle and that heartbeats will stop.
-  // This follower stops its election timer only if it has stored and applied everything. Otherwise
-  // it responds as usual, so that the leader sees the lag and resumes its heartbeats.
-  if (beat.quiet && trusted() && receiving == nullptr && commit == log.last() &&
-      beat.commit == commit && log.durable() == commit && applied == commit) {
+  // With `heartbeat.quiet`, the leader announces that the group is idle and that heartbeats will
+  // stop. This follower stops its election timer only if it has stored and applied everything.
+  // Otherwise it responds as usual, so that the leader sees the lag and resumes its heartbeats.
+  if (heartbeat.quiet && trusted() && receiving == nullptr && commit == log.last() &&
+      heartbeat.commit == commit && log.durable() == commit && applied == commit) {
     follower.quiet = true;
     return rest();
   }
-  if (beat.round == 0) {
+  if (heartbeat.round == 0) {
     return;  // the heartbeat only carried a commit index
   }
   send(make(from, HeartbeatAnswer{.durable = log.durable(),
                                   .applied = applied,
                                   .matched = follower.matched,
-                                  .round = beat.round,
+                                  .round = heartbeat.round,
                                   .priority = options.priority,
                                   .doubted = doubted(),
                                   .suspect = suspect}));
@@ -245,15 +246,15 @@ void Node::Core::on_heartbeat(NodeId from, const Heartbeat& beat) {
 // 1. The durable log has reached the commit index of a leader that has committed an entry of its
 //    own term. The log then has every committed entry again.
 // 2. A quorum has confirmed that leader in a heartbeat round that began after this process started
-//    (`vouched`). This proves that the leader has not been deposed. A suspect replica may have
-//    forgotten a newer term, and must not help a deposed leader to form a quorum.
+//    (`is_quorum_confirmed`). This proves that the leader has not been deposed. A suspect replica
+//    may have forgotten a newer term, and must not help a deposed leader to form a quorum.
 void Node::Core::end_suspicion() {
   const auto* follower = std::get_if<Follower>(&role);
   if (!suspect || follower == nullptr || log.has_holes()) {
     return;
   }
   const Index reached = std::min(follower->matched, log.durable());
-  if (follower->vouched && reached >= follower->leader_commit &&
+  if (follower->is_quorum_confirmed && reached >= follower->leader_commit &&
       log.term_at(follower->leader_commit) == term) {
     suspect = false;
   }

@@ -11,7 +11,7 @@ namespace {
 
 // Appends can take the place of heartbeats (see appends_make_round()), but real heartbeats are
 // still sent about once in this many heartbeat intervals.
-constexpr int kBeatsSpared = 4;
+constexpr int kHeartbeatsSkippedMax = 4;
 
 }  // namespace
 
@@ -25,7 +25,7 @@ void Node::Core::become_leader() {
     leader.withheld = std::max(leader.withheld, index < leader.first ? index : Index());
   }
   leader.busy_at = now;
-  leader.beat_at = now;
+  leader.last_heartbeat_at = now;
   leader.rounds.begin(now);
   leader.heartbeat_at = now + options.heartbeat_interval;
   sync_peers();
@@ -91,7 +91,7 @@ void Node::Core::begin_round() {
   Leader& leader = lead();
   const uint64_t round = leader.rounds.begin(now);
   leader.reads.assign(round);
-  leader.beat_at = now;
+  leader.last_heartbeat_at = now;
   leader.heartbeat_at = now + options.heartbeat_interval;
   leader.notify_at = Instant::never();
   for (Progress& peer : leader.peers) {
@@ -110,7 +110,8 @@ void Node::Core::begin_round() {
 //   only after writing it.
 bool Node::Core::appends_make_round() const {
   const Leader& leader = lead();
-  if (leader.peers.empty() || now - leader.beat_at >= options.heartbeat_interval * kBeatsSpared) {
+  if (leader.peers.empty() ||
+      now - leader.last_heartbeat_at >= options.heartbeat_interval * kHeartbeatsSkippedMax) {
     return false;
   }
   return std::all_of(leader.peers.begin(), leader.peers.end(), [&](const Progress& peer) {
@@ -129,27 +130,27 @@ void Node::Core::begin_append_round() {
 
 // A heartbeat with round zero only carries the commit index and gets no response.
 void Node::Core::heartbeat(Progress& peer, uint64_t round, bool quiet) {
-  int greatest = INT32_MIN;
+  int largest = INT32_MIN;
   for (const Progress& other : lead().peers) {
     if (is_voter(configs.newest(), other.node)) {
-      greatest = std::max(greatest, other.priority);
+      largest = std::max(largest, other.priority);
     }
   }
-  Heartbeat beat;
-  beat.commit = commit;
+  Heartbeat heartbeat;
+  heartbeat.commit = commit;
   // If a disk was restored from an old copy, a follower's committed entries can conflict with the
   // leader's log. commit_term lets the follower detect that (see doubt_leader()). Such a follower
   // stops responding, so the leader sees it as lagging or is probing it. Other followers do not
   // need commit_term.
   if (peer.match < commit || peer.flow != ProgressState::kReplicate) {
-    beat.commit_term = log.term_at(commit);
+    heartbeat.commit_term = log.term_at(commit);
   }
-  beat.round = round;
-  beat.settled_round = peer.suspect ? lead().settled_round : 0;
-  beat.greatest_priority = greatest;
-  beat.quiet = quiet;
+  heartbeat.round = round;
+  heartbeat.settled_round = peer.suspect ? lead().settled_round : 0;
+  heartbeat.highest_priority = largest;
+  heartbeat.quiet = quiet;
   peer.commit_sent = commit;
-  send(make(peer.node, beat));
+  send(make(peer.node, heartbeat));
 }
 
 void Node::Core::note_round(Progress& peer, uint64_t round) {
@@ -200,7 +201,7 @@ void Node::Core::settle_rounds() {
   if (MUTANT(lease_of_own_timeout)) {
     agreed = options.election_timeout_min;
   } else {
-    agreed = std::min({options.lease, options.election_timeout_min, timing.loyalty});
+    agreed = std::min({options.lease, options.election_timeout_min, timing.leader_stickiness});
   }
   const Duration lease =
       agreed * (1000 - (MUTANT(lease_ignores_drift) ? 0 : options.lease_margin_per_mille)) / 1000;
@@ -626,7 +627,8 @@ void Node::Core::on_acknowledgement(Progress& peer, Index index) {
 // take_ready(). Otherwise it changes nothing and returns false. random_test.cc runs its scenarios
 // with and without this fast path.
 
-bool Node::Core::propose_single(SingleAppend& append, Receivers& followers, ReadyState& duties) {
+bool Node::Core::propose_single(SingleAppend& append, Receivers& followers,
+                                ReadyState& ready_state) {
   auto* const leader = std::get_if<Leader>(&role);
   if (leader == nullptr || leader->quiet || leader->reads.wants_round() || !at_ease() ||
       !may_propose(append.payload.size()).ok()) {
@@ -655,11 +657,11 @@ bool Node::Core::propose_single(SingleAppend& append, Receivers& followers, Read
     followers.push_back(peer.node);
   }
   pump_due = false;
-  take_newest(duties);
+  take_newest(ready_state);
   return true;
 }
 
-bool Node::Core::accept_single(const SingleAppend& append, NodeId from, ReadyState& duties) {
+bool Node::Core::accept_single(const SingleAppend& append, NodeId from, ReadyState& ready_state) {
   auto* const follower = std::get_if<Follower>(&role);
   if (follower == nullptr || follower->leader != from || append.term != term || !at_ease() ||
       suspect || log.has_holes() || append.previous != log.last() ||
@@ -667,11 +669,11 @@ bool Node::Core::accept_single(const SingleAppend& append, NodeId from, ReadySta
       MUTANT(ack_before_persist)) {
     return false;
   }
-  hear(*follower);
+  note_leader_contact(*follower);
   this->append({append.previous.next(), term, EntryKind::kCommand, append.at, append.payload});
   follower->matched = log.last();
   follow_commit(append.commit);
-  take_newest(duties);
+  take_newest(ready_state);
   return true;
 }
 

@@ -26,7 +26,7 @@ bool overlaps(const LogHole& hole, Index first, Index last) {
 
 size_t cost_of(const Entry& entry) { return entry.payload.size() + kEntryOverheadBytes; }
 
-RestoredState mended(RestoredState restored) {
+RestoredState made_consistent(RestoredState restored) {
   const Index base = restored.snapshot.index;
   restored.last = std::max(restored.last, base);
   std::vector<TermRun>& runs = restored.terms;

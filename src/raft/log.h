@@ -37,11 +37,11 @@ namespace quorate::raft {
 //   Terms never decrease along a log, so such entries come from a log that the snapshot replaced.
 // - If there is a gap between the snapshot and the log, or the log ends before the saved commit
 //   index, entries were lost. `tail_suspect` is then set, which keeps the replica from voting.
-[[nodiscard]] RestoredState mended(RestoredState restored);
+[[nodiscard]] RestoredState made_consistent(RestoredState restored);
 
 class Log {
  public:
-  // REQUIRES: mended() has made the recovered state `restored` consistent.
+  // REQUIRES: made_consistent() has made the recovered state `restored` consistent.
   explicit Log(const RestoredState& restored);
 
   [[nodiscard]] Index base() const { return base_; }

@@ -248,7 +248,7 @@ TEST(recovery, the_recovered_state_is_made_consistent) {
     restored.hard_state.commit = Index(row.commit);
     restored.last = Index(row.last);
     restored.terms = row.terms;
-    const RestoredState after = mended(restored);
+    const RestoredState after = made_consistent(restored);
     const Log log(after);
     log.check_invariants();
     EXPECT_EQ(log.last().value(), row.last_after) << row.what;

@@ -177,13 +177,13 @@ void fields(auto& io, SameMessage<AppendAnswer> auto& answer) {
   io(kContext, answer.round);
   io(kFlag, answer.suspect);
 }
-void fields(auto& io, SameMessage<Heartbeat> auto& beat) {
-  io(kIndex, beat.settled_round);
-  io(kLogTerm, beat.commit_term);
-  io(kCommit, beat.commit);
-  io(kContext, beat.round);
-  io(kOffset, beat.greatest_priority);
-  io(kFlag, beat.quiet);
+void fields(auto& io, SameMessage<Heartbeat> auto& heartbeat) {
+  io(kIndex, heartbeat.settled_round);
+  io(kLogTerm, heartbeat.commit_term);
+  io(kCommit, heartbeat.commit);
+  io(kContext, heartbeat.round);
+  io(kOffset, heartbeat.highest_priority);
+  io(kFlag, heartbeat.quiet);
 }
 void fields(auto& io, SameMessage<HeartbeatAnswer> auto& answer) {
   io(kIndex, answer.durable);

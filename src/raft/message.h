@@ -86,8 +86,8 @@ struct Heartbeat {
   // The newest heartbeat round that a quorum has answered. It is only sent to a follower that may
   // have lost data (Node::suspect()), which needs proof that the sender still leads.
   uint64_t settled_round = 0;
-  int greatest_priority = 0;  // the highest election priority among the voting followers
-  bool quiet = false;         // the group is idle, and the leader stops its heartbeats
+  int highest_priority = 0;  // the highest election priority among the voting followers
+  bool quiet = false;        // the group is idle, and the leader stops its heartbeats
   bool operator==(const Heartbeat&) const = default;
 };
 

@@ -41,9 +41,9 @@ std::string fields(const AppendAnswer& answer) {
          field("matched", answer.matched) + field("hint", answer.hint) +
          field("hint_term", answer.hint_term) + mark("suspect", answer.suspect);
 }
-std::string fields(const Heartbeat& beat) {
-  return field("commit", beat.commit) + field("commit_term", beat.commit_term) +
-         mark("quiet", beat.quiet);
+std::string fields(const Heartbeat& heartbeat) {
+  return field("commit", heartbeat.commit) + field("commit_term", heartbeat.commit_term) +
+         mark("quiet", heartbeat.quiet);
 }
 std::string fields(const HeartbeatAnswer& answer) {
   return field("durable", answer.durable) + field("applied", answer.applied) +

@@ -99,7 +99,7 @@ Node::Core::Core(const Options& options_in, RestoredState restored, Instant star
     : term(restored.hard_state.term),
       commit(restored.hard_state.commit),
       applied(restored.snapshot.index),
-      commit_told(applied),
+      commit_reported(applied),
       commit_saved(commit),
       now(start),
       vote(MUTANT(restart_forgets_vote) ? NodeId() : restored.hard_state.vote),
@@ -108,7 +108,7 @@ Node::Core::Core(const Options& options_in, RestoredState restored, Instant star
       log(restored),
       contact(start),
       prng(mix64(options_in.seed) ^ mix64(options_in.id.value())),
-      greatest_priority(std::max(options_in.priority, restored.greatest_priority)),
+      highest_priority(std::max(options_in.priority, restored.highest_priority)),
       options(options_in),
       configs(restored.snapshot.index, restored.snapshot.config),
       near_window_bytes(options.inflight_bytes_max) {
@@ -122,7 +122,7 @@ Node::Core::Core(const Options& options_in, RestoredState restored, Instant star
   // After a restart, a replica refuses to vote for one election timeout, because a leader may still
   // hold a lease that this replica confirmed. A new replica, or one without a saved term, has
   // confirmed no lease. Backdate its last contact with a leader, so that it can vote at once.
-  if (term.none() || restored.newborn || MUTANT(restart_forgets_loyalty)) {
+  if (term.none() || restored.is_newly_created || MUTANT(restart_forgets_loyalty)) {
     contact = start - options.election_timeout_max;
   }
   // A follower numbers its ReadIndex requests. Start at a random number, so that a response from
@@ -239,17 +239,17 @@ void Node::Core::step_role(Message& message) {
                  [&](const ReadIndexRequest& question) { on_read_index(from, question); },
                  [&](const ReadIndexAnswer& answer) { on_read_index_answer(from, answer); },
                  [&](Append& append) {
-                   if (hear_leader(from)) {
+                   if (accept_leader(from)) {
                      on_append(from, append);
                    }
                  },
-                 [&](const Heartbeat& beat) {
-                   if (hear_leader(from)) {
-                     on_heartbeat(from, beat);
+                 [&](const Heartbeat& heartbeat) {
+                   if (accept_leader(from)) {
+                     on_heartbeat(from, heartbeat);
                    }
                  },
                  [&](Snapshot& snapshot) {
-                   if (hear_leader(from)) {
+                   if (accept_leader(from)) {
                      on_snapshot(from, *snapshot.piece);
                    }
                  },
@@ -404,7 +404,7 @@ void Node::Core::rest() {
   }
   if (!has_ready()) {
     outbox.reset();
-    spoken = false;
+    may_have_output = false;
   }
 }
 
@@ -430,7 +430,7 @@ bool Node::Core::is_quiet() const {
 // ---- the public interface ----------------------------------------------------------------------
 
 Node::Node(const Options& options, RestoredState restored, Instant now)
-    : core_(std::make_unique<Core>(options, mended(std::move(restored)), now)) {}
+    : core_(std::make_unique<Core>(options, made_consistent(std::move(restored)), now)) {}
 
 Node::~Node() = default;
 
@@ -511,15 +511,16 @@ void Node::take_ready(Ready& ready) {
 }
 Instant Node::deadline() const { return core_->deadline(); }
 
-bool Node::propose_single(SingleAppend& append, Receivers& followers, ReadyState& duties,
+bool Node::propose_single(SingleAppend& append, Receivers& followers, ReadyState& ready_state,
                           Instant now) {
   core_->note_now(now);
-  return core_->propose_single(append, followers, duties);
+  return core_->propose_single(append, followers, ready_state);
 }
 
-bool Node::accept_single(const SingleAppend& append, NodeId from, ReadyState& duties, Instant now) {
+bool Node::accept_single(const SingleAppend& append, NodeId from, ReadyState& ready_state,
+                         Instant now) {
   core_->note_now(now);
-  return core_->accept_single(append, from, duties);
+  return core_->accept_single(append, from, ready_state);
 }
 
 bool Node::acknowledged(const Acknowledgement& answer, NodeId from, Instant now) {
@@ -679,7 +680,7 @@ Ready& Node::Core::out() {
   if (outbox == nullptr) {
     outbox = std::make_unique<Ready>();
   }
-  spoken = true;
+  may_have_output = true;
   return *outbox;
 }
 
@@ -697,10 +698,10 @@ bool Node::Core::has_ready() const {
   if (state_dirty || pump_due || log.untaken()) {
     return true;
   }
-  if (commit > commit_told && appliable() > commit_told) {
+  if (commit > commit_reported && appliable() > commit_reported) {
     return true;
   }
-  if (!spoken) {
+  if (!may_have_output) {
     return false;
   }
   const Ready& ready = *outbox;
@@ -738,7 +739,7 @@ void Node::Core::take_ready(Ready& ready) {
     follower->open_question = 0;
   }
   ready.clear();
-  if (std::exchange(spoken, false)) {
+  if (std::exchange(may_have_output, false)) {
     ready.messages.swap(outbox->messages);
     ready.after_persist.swap(outbox->after_persist);
     ready.reads.swap(outbox->reads);
@@ -753,34 +754,34 @@ void Node::Core::take_ready(Ready& ready) {
   }
   ++ready_number;
   take_durable(ready);
-  take_duties(ready);
+  take_ready_state(ready);
 }
 
 // Tells the caller how far it may apply the log, and what to pass to on_persisted(). Used both by
 // take_ready() and by take_newest().
-void Node::Core::take_duties(ReadyState& duties) {
-  commit_told = std::max(commit_told, appliable());
-  duties.commit = commit_told;
-  duties.persist_through = {ready_number, log.taken(), term};
+void Node::Core::take_ready_state(ReadyState& ready_state) {
+  commit_reported = std::max(commit_reported, appliable());
+  ready_state.commit = commit_reported;
+  ready_state.persist_through = {ready_number, log.taken(), term};
   evict();
 }
 
 // Replaces take_ready() on the fast path, which appends a single entry without building a Ready. It
 // copies no entries, because only the newest entry remains to be written, and the caller already
 // has that entry.
-void Node::Core::take_newest(ReadyState& duties) {
+void Node::Core::take_newest(ReadyState& ready_state) {
   ++ready_number;
   log.take_newest(ready_number);
-  save_state(duties);
-  take_duties(duties);
+  save_state(ready_state);
+  take_ready_state(ready_state);
 }
 
 bool Node::Core::take_commit(Index& index) {
-  if (spoken || state_dirty || pump_due || log.untaken()) {
+  if (may_have_output || state_dirty || pump_due || log.untaken()) {
     return false;
   }
-  commit_told = std::max(commit_told, appliable());
-  index = commit_told;
+  commit_reported = std::max(commit_reported, appliable());
+  index = commit_reported;
   evict();
   return true;
 }
@@ -788,7 +789,7 @@ bool Node::Core::take_commit(Index& index) {
 // True if nothing is waiting to be sent or persisted. Only then may an entry take the fast path
 // that bypasses Ready (see node.h), because it cannot overtake earlier output.
 bool Node::Core::at_ease() const {
-  return !spoken && !log.untaken() && vote_durable() && receiving == nullptr;
+  return !may_have_output && !log.untaken() && vote_durable() && receiving == nullptr;
 }
 
 // Shrinks the cache of entries. An applied entry is rarely needed again if every follower has it,
@@ -814,9 +815,9 @@ void Node::Core::evict() {
 // pauses while a snapshot replaces the state machine.
 Index Node::Core::appliable() const {
   if (receiving != nullptr && receiving->last) {
-    return commit_told;
+    return commit_reported;
   }
-  return std::min(commit, log.readable_after(commit_told));
+  return std::min(commit, log.readable_after(commit_reported));
 }
 
 // Puts the hard state and the next entries to write into `ready`. Entries that were fetched from
@@ -840,10 +841,10 @@ void Node::Core::take_durable(Ready& ready) {
 
 // The commit index is capped at the last durable entry before it is saved. So if recovery finds a
 // commit index beyond the end of the log, it knows that entries were lost.
-void Node::Core::save_state(ReadyState& duties) {
+void Node::Core::save_state(ReadyState& ready_state) {
   if (state_dirty || commit != commit_saved) {
-    duties.hard_state = HardState{term, vote, std::min(commit, log.persisted())};
-    commit_saved = duties.hard_state->commit;
+    ready_state.hard_state = HardState{term, vote, std::min(commit, log.persisted())};
+    commit_saved = ready_state.hard_state->commit;
   }
 }
 
@@ -854,7 +855,7 @@ void Node::Core::on_persisted(const PersistPoint& point) {
   }
   persisted_number = point.number;
   log.on_persisted(point.number);
-  if (spoken) {
+  if (may_have_output) {
     // Update the durable index in the queued heartbeat responses. They are sent after the
     // acknowledgements of this write, so an older value would make the leader think that entries
     // were lost.
@@ -955,15 +956,16 @@ void Node::Core::step_down_if_removed() {
       MUTANT(removed_leader_stays)) {
     return;
   }
-  const Progress* heir = nullptr;
+  const Progress* transferee = nullptr;
   for (Progress& peer : lead().peers) {
     heartbeat(peer, 0, false);
-    if (is_voter(configs.newest(), peer.node) && (heir == nullptr || peer.match > heir->match)) {
-      heir = &peer;
+    if (is_voter(configs.newest(), peer.node) &&
+        (transferee == nullptr || peer.match > transferee->match)) {
+      transferee = &peer;
     }
   }
-  if (heir != nullptr) {
-    send_timeout_now(heir->node);
+  if (transferee != nullptr) {
+    send_timeout_now(transferee->node);
   }
   become_follower(term, NodeId());
 }
@@ -1155,7 +1157,7 @@ void Node::Core::on_snapshot(NodeId from, SnapshotPiece& piece) {
   if (meta.index <= std::min(commit, log.durable())) {
     return answer_snapshot(meta, 0, true);
   }
-  if (meta.index <= commit_told && !hole_ahead(meta.index)) {
+  if (meta.index <= commit_reported && !hole_ahead(meta.index)) {
     // Some entries that the snapshot covers are damaged or not yet durable in this replica's log,
     // but its state machine has already applied them, or soon will. Decline the leader's snapshot:
     // the replica can take a snapshot of its own to replace those entries.
@@ -1219,7 +1221,7 @@ void Node::Core::on_snapshot_installed(const SnapshotMeta& meta) {
   }
   commit = std::max(commit, meta.index);
   applied = std::max(applied, meta.index);
-  commit_told = std::max(commit_told, meta.index);
+  commit_reported = std::max(commit_reported, meta.index);
   if (auto* follower = std::get_if<Follower>(&role)) {
     follower->matched = std::max(follower->matched, meta.index);
   }
@@ -1249,7 +1251,7 @@ void Node::Core::give_up_snapshot() {
 }
 
 void Node::Core::on_compacted(const SnapshotMeta& meta) {
-  ASSERT(meta.index <= std::max(applied, commit_told), "only applied entries may be compacted");
+  ASSERT(meta.index <= std::max(applied, commit_reported), "only applied entries may be compacted");
   if (meta.index <= log.base()) {
     return;
   }
@@ -1328,7 +1330,7 @@ void Node::Core::check() const {
   log.check_invariants();
   ASSERT(well_formed(configs.newest()));
   ASSERT(log.base() <= commit && commit <= log.last());
-  ASSERT(applied <= commit && commit_told <= commit);
+  ASSERT(applied <= commit && commit_reported <= commit);
   ASSERT(configs.newest_index() <= log.last());
   ASSERT(log.last_term() <= term || log.base() == log.last(),
          "the last entry's term must not exceed the current term");

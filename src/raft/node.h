@@ -128,11 +128,11 @@ class Node {
   // Replaces propose() and take_ready(). The caller sets `append.at` and `append.payload`, and this
   // function sets the other fields. The caller must then send `append` to each of `followers` at
   // once, and write its entry to the log.
-  [[nodiscard]] bool propose_single(SingleAppend& append, Receivers& followers, ReadyState& duties,
-                                    Instant now);
+  [[nodiscard]] bool propose_single(SingleAppend& append, Receivers& followers,
+                                    ReadyState& ready_state, Instant now);
   // The fast path for step() and take_ready() with a SingleAppend. The caller must write the entry
   // to the log, and send `from` an Acknowledgement once it is durable.
-  [[nodiscard]] bool accept_single(const SingleAppend& append, NodeId from, ReadyState& duties,
+  [[nodiscard]] bool accept_single(const SingleAppend& append, NodeId from, ReadyState& ready_state,
                                    Instant now);
   // The fast path for step() with an Acknowledgement.
   [[nodiscard]] bool acknowledged(const Acknowledgement& answer, NodeId from, Instant now);

@@ -428,7 +428,7 @@ TEST_F(traps, a_lease_lasts_no_longer_than_the_other_voters_withhold_their_votes
     return node(1).lease_read(cluster_->now + Duration::millis(70)).has_value();
   };
   EXPECT_TRUE(has_lease());
-  node(1).set_timing({.round_trip = {}, .loyalty = Duration::millis(70)});
+  node(1).set_timing({.round_trip = {}, .leader_stickiness = Duration::millis(70)});
   run(200);
   EXPECT_FALSE(has_lease());
 }

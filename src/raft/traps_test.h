@@ -79,9 +79,9 @@ class traps : public ::testing::Test {
   }
   // Simulates a slow link on which heartbeats overtake appends. Returns the delayed appends to the
   // follower, in order.
-  std::vector<Message> hold_appends(uint32_t follower, int beats) {
+  std::vector<Message> hold_appends(uint32_t follower, int heartbeats) {
     std::vector<Message> queue;
-    for (int beat = 0; beat < beats; ++beat) {
+    for (int beat = 0; beat < heartbeats; ++beat) {
       while (!cluster_->network.empty()) {
         Message message = std::move(cluster_->network.front());
         cluster_->network.pop_front();

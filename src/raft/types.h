@@ -158,7 +158,7 @@ struct PeerTiming {
   // The smallest election_timeout_min of all voters. The leader's read lease must not be longer.
   // The lease relies on voters rejecting vote requests after a heartbeat, and each voter does so
   // only for its own election_timeout_min.
-  Duration loyalty = Duration::nanos(INT64_MAX);
+  Duration leader_stickiness = Duration::nanos(INT64_MAX);
 };
 
 // The state of a replica when its process starts, from the WAL and the newest snapshot.
@@ -177,10 +177,10 @@ struct RestoredState {
   // True if this replica has just been created with its initial configuration. A new replica may
   // vote at once. A restarted replica must first wait for one election timeout, because a leader's
   // lease may still depend on it.
-  bool newborn = false;
+  bool is_newly_created = false;
   // The highest election priority among the other voters, if it is known. A replica with a lower
   // priority delays its elections (see Options::priority). The first heartbeat replaces this value.
-  int greatest_priority = INT32_MIN;
+  int highest_priority = INT32_MIN;
 };
 
 }  // namespace quorate::raft

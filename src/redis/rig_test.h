@@ -82,9 +82,9 @@ class Harness {
   }
   static std::string shown(std::string_view reply) {
     std::string text;
-    for (ReplyElement part; take_part(reply, part);) {
-      text.append(text.empty() ? "" : " ").append(part.kind == '$' ? 0 : 1, part.kind);
-      text.append(part.text);
+    for (ReplyElement element; take_part(reply, element);) {
+      text.append(text.empty() ? "" : " ").append(element.kind == '$' ? 0 : 1, element.kind);
+      text.append(element.text);
     }
     return text;
   }

@@ -62,8 +62,8 @@ void run_acl_genpass(Client&, Arguments arguments, Reply& reply) {
 
 // Calls `done` with all users, or replies with an error. Without access control, the only user is
 // "default", which has all rights.
-void read_users(const ReplyTarget& place, OnUsers done, Users users = {}) {
-  Context& context = place.client().context();
+void read_users(const ReplyTarget& target, OnUsers done, Users users = {}) {
+  Context& context = target.client().context();
   if (context.gate == nullptr) {
     users.emplace_back().name = listener::Credentials::kDefaultUser;
     users.back().grants.emplace_back().rights = rights::kAll;
@@ -72,15 +72,15 @@ void read_users(const ReplyTarget& place, OnUsers done, Users users = {}) {
   const meta::ListPrincipals query{meta::PrincipalKind::kUser,
                                    users.empty() ? "" : users.back().name, kUsersAtOnce};
   context.meta.query(query, {},
-                     [place, users = std::move(users), done = std::move(done)](
+                     [target, users = std::move(users), done = std::move(done)](
                          const meta::Answer& answer, const state::AnswerOrigin&) mutable {
                        if (!answer.ok()) {
-                         return place.fail(answer.status());
+                         return target.fail(answer.status());
                        }
                        const auto& page = std::get<meta::PrincipalList>(*answer);
                        users.insert(users.end(), page.principals.begin(), page.principals.end());
                        if (page.more) {
-                         return read_users(place, std::move(done), std::move(users));
+                         return read_users(target, std::move(done), std::move(users));
                        }
                        done(users);
                      });
@@ -143,12 +143,12 @@ AclRules rules_in(const meta::Principal& user, const std::string& keyspace) {
 
 template <bool kWithRules>
 void start_acl_list(Client& client, Arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
-  read_users(place, [place](const Users& users) {
-    place.finish([&](Reply& reply) {
+  const ReplyTarget target = place_of(client, ticket);
+  read_users(target, [target](const Users& users) {
+    target.finish([&](Reply& reply) {
       reply.array(users.size());
       for (const meta::Principal& user : users) {
-        const AclRules rules = rules_in(user, place.client().scope().keyspace_name());
+        const AclRules rules = rules_in(user, target.client().scope().keyspace_name());
         std::string patterns;
         if (!rules.keys.empty()) {
           patterns = rules.keys + " " + rules.channels + " ";
@@ -165,14 +165,14 @@ void start_acl_list(Client& client, Arguments, ReplyTicket ticket) {
 }
 
 void start_acl_getuser(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
-  read_users(place, [place, name = std::string(arguments[2])](const Users& users) {
-    place.finish([&](Reply& reply) {
+  const ReplyTarget target = place_of(client, ticket);
+  read_users(target, [target, name = std::string(arguments[2])](const Users& users) {
+    target.finish([&](Reply& reply) {
       const meta::Principal* const user = find_user(users, name);
       if (user == nullptr) {
         return reply.null();
       }
-      const AclRules rules = rules_in(*user, place.client().scope().keyspace_name());
+      const AclRules rules = rules_in(*user, target.client().scope().keyspace_name());
       reply.map(6);
       reply.bulk("flags");
       reply.set(1);
@@ -191,8 +191,8 @@ void start_acl_getuser(Client& client, Arguments arguments, ReplyTicket ticket) 
 // ---- changing users -----------------------------------------------------------------------------
 
 // Returns false, and replies with an error, if this node cannot change users now.
-bool admit_user_change(const ReplyTarget& place) {
-  const Context& context = place.client().context();
+bool admit_user_change(const ReplyTarget& target) {
+  const Context& context = target.client().context();
   Status status;
   if (context.gate == nullptr || !context.put_user) {
     status = Status(Code::kInvalidArgument, "users can only be changed if access.control is on");
@@ -200,7 +200,7 @@ bool admit_user_change(const ReplyTarget& place) {
     status = context.gate->may_change();
   }
   if (!status.ok()) {
-    place.fail(status);
+    target.fail(status);
   }
   return status.ok();
 }
@@ -283,62 +283,62 @@ struct AclChange {
 };
 
 void start_acl_setuser(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   AclChange change;
   for (const std::string_view rule : arguments.subspan(3)) {
     if (!change.add(rule)) {
       // A rule that starts with > or < contains a password, so show only its first character.
       const std::string shown(rule.substr(0, rule.find_first_of("><") == 0 ? 1 : 128));
-      return place.fail("ERR Error in ACL SETUSER modifier '" + shown +
-                        "': Quorate's users have no equivalent of this rule");
+      return target.fail("ERR Error in ACL SETUSER modifier '" + shown +
+                         "': Quorate's users have no equivalent of this rule");
     }
   }
-  if (!admit_user_change(place)) {
+  if (!admit_user_change(target)) {
     return;
   }
-  read_users(place, [place, change, name = std::string(arguments[2])](const Users& users) {
+  read_users(target, [target, change, name = std::string(arguments[2])](const Users& users) {
     const auto grants =
-        change.grants(find_user(users, name), place.client().scope().keyspace_name());
+        change.grants(find_user(users, name), target.client().scope().keyspace_name());
     if (!grants.ok()) {
-      return place.fail(grants.status());
+      return target.fail(grants.status());
     }
-    place.client().context().put_user(name, change.password, *grants,
-                                      [place, name](const Status& status) {
-                                        if (!status.ok()) {
-                                          return place.fail(status);
-                                        }
-                                        place.client().audit("acl|setuser " + name, "done");
-                                        place.finish([](Reply& reply) { reply.ok(); });
-                                      });
+    target.client().context().put_user(name, change.password, *grants,
+                                       [target, name](const Status& status) {
+                                         if (!status.ok()) {
+                                           return target.fail(status);
+                                         }
+                                         target.client().audit("acl|setuser " + name, "done");
+                                         target.finish([](Reply& reply) { reply.ok(); });
+                                       });
   });
 }
 
-void delete_users(const ReplyTarget& place, std::vector<std::string> names, int64_t deleted) {
+void delete_users(const ReplyTarget& target, std::vector<std::string> names, int64_t deleted) {
   if (names.empty()) {
-    return place.finish([deleted](Reply& reply) { reply.integer(deleted); });
+    return target.finish([deleted](Reply& reply) { reply.integer(deleted); });
   }
   const meta::DeletePrincipal command{meta::PrincipalKind::kUser, names.back()};
-  place.client().context().meta.apply(
-      command, [place, names = std::move(names), deleted](const meta::Answer& answer,
-                                                          const state::AnswerOrigin&) mutable {
+  target.client().context().meta.apply(
+      command, [target, names = std::move(names), deleted](const meta::Answer& answer,
+                                                           const state::AnswerOrigin&) mutable {
         if (answer.ok()) {
-          place.client().audit("acl|deluser " + names.back(), "done");
+          target.client().audit("acl|deluser " + names.back(), "done");
         } else if (answer.status().code() != Code::kNotFound) {
-          return place.fail(answer.status());
+          return target.fail(answer.status());
         }
         names.pop_back();
-        delete_users(place, std::move(names), deleted + (answer.ok() ? 1 : 0));
+        delete_users(target, std::move(names), deleted + (answer.ok() ? 1 : 0));
       });
 }
 
 void start_acl_deluser(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   // Without access control, there is no user but "default".
   if (client.context().gate == nullptr &&
       std::ranges::count(arguments, std::string_view("default")) == 0) {
-    place.finish([](Reply& reply) { reply.integer(0); });
-  } else if (admit_user_change(place)) {
-    delete_users(place, {arguments.begin() + 2, arguments.end()}, 0);
+    target.finish([](Reply& reply) { reply.integer(0); });
+  } else if (admit_user_change(target)) {
+    delete_users(target, {arguments.begin() + 2, arguments.end()}, 0);
   }
 }
 

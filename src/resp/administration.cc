@@ -253,41 +253,41 @@ size_t next_of_keyspace(const Listing& all, size_t at) {
   return at;
 }
 
-void get_settings(const ReplyTarget& place, Listing all, size_t from) {
+void get_settings(const ReplyTarget& target, Listing all, size_t from) {
   const size_t at = next_of_keyspace(all, from);
   if (at == all.size()) {
-    return place.finish([&all](Reply& reply) {
+    return target.finish([&all](Reply& reply) {
       reply.map(all.size());
       std::ranges::for_each(all,
                             [&](const SettingValue& each) { reply.field(each.name, each.value); });
     });
   }
-  read_setting(place.client(), all[at].name,
-               [place, all, at](const Status& status, std::string_view value) mutable {
+  read_setting(target.client(), all[at].name,
+               [target, all, at](const Status& status, std::string_view value) mutable {
                  if (!status.ok()) {
-                   return place.fail(status);
+                   return target.fail(status);
                  }
                  all[at].value = value;
-                 get_settings(place, std::move(all), at + 1);
+                 get_settings(target, std::move(all), at + 1);
                });
 }
 
-void set_settings(const ReplyTarget& place, const Listing& all, size_t from) {
+void set_settings(const ReplyTarget& target, const Listing& all, size_t from) {
   if (const size_t at = next_of_keyspace(all, from); at < all.size()) {
     const std::string_view words[] = {"_set", all[at].name, all[at].value};
-    Client& client = place.client();
+    Client& client = target.client();
     return client.run_in(client.context().kv.groups_of(client.keyspace(), {}), words,
-                         [place, all, at](const Status& status, std::string_view bytes) {
+                         [target, all, at](const Status& status, std::string_view bytes) {
                            if (!status.ok()) {
-                             place.fail(status);
+                             target.fail(status);
                            } else if (bytes.starts_with('-')) {
-                             place.finish([bytes](Reply& reply) { reply.out().append(bytes); });
+                             target.finish([bytes](Reply& reply) { reply.out().append(bytes); });
                            } else {
-                             set_settings(place, all, at + 1);
+                             set_settings(target, all, at + 1);
                            }
                          });
   }
-  Context& context = place.client().context();
+  Context& context = target.client().context();
   for (const SettingValue& each : all) {
     int64_t number = 0;
     if (each.setting->kind == SettingKind::kIgnored && parse_integer(each.value, number)) {
@@ -296,25 +296,25 @@ void set_settings(const ReplyTarget& place, const Listing& all, size_t from) {
       each.setting->set(context, number);
     }
   }
-  place.finish([](Reply& reply) { reply.ok(); });
+  target.finish([](Reply& reply) { reply.ok(); });
 }
 
 // Changes the memory limit before the other settings. If the node refuses the limit, the CONFIG SET
 // then fails without having changed anything.
-void set_memory_and_settings(const ReplyTarget& place, const Listing& all) {
+void set_memory_and_settings(const ReplyTarget& target, const Listing& all) {
   const auto memory = std::ranges::find_if(
       all, [](const SettingValue& each) { return each.setting->kind == SettingKind::kMemory; });
-  const SetMemoryLimit& set_limit = place.client().context().set_memory_limit;
+  const SetMemoryLimit& set_limit = target.client().context().set_memory_limit;
   if (memory == all.end() || !set_limit) {
-    return set_settings(place, all, 0);
+    return set_settings(target, all, 0);
   }
-  set_limit(*parse_memory(memory->value), [place, all](const Status& status) {
+  set_limit(*parse_memory(memory->value), [target, all](const Status& status) {
     if (status.ok()) {
-      set_settings(place, all, 0);
+      set_settings(target, all, 0);
     } else if (status.code() == Code::kInvalidArgument) {
-      place.fail(set_failure("maxmemory", status.message()));
+      target.fail(set_failure("maxmemory", status.message()));
     } else {
-      place.fail(status);
+      target.fail(status);
     }
   });
 }
@@ -351,15 +351,15 @@ std::string_view value_error(Client& client, const Setting& setting, std::string
 // and client libraries read some settings when they connect.
 void start_config_get(Client& client, Arguments arguments, ReplyTicket ticket) {
   constexpr size_t kPatternsMax = 256;
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   if (!client.scope().has_grant()) {
-    return place.fail("NOPERM this user has no rights in the keyspace");
+    return target.fail("NOPERM this user has no rights in the keyspace");
   }
   std::vector<Glob> patterns;
   for (const std::string_view pattern : arguments.subspan(2)) {
     std::optional<Glob> glob = Glob::compile(lower_case(pattern));
     if (!glob.has_value() || patterns.size() == kPatternsMax) {
-      return place.fail("TOOLARGE there are too many patterns, or they are too long");
+      return target.fail("TOOLARGE there are too many patterns, or they are too long");
     }
     patterns.push_back(std::move(*glob));
   }
@@ -372,40 +372,40 @@ void start_config_get(Client& client, Arguments arguments, ReplyTicket ticket) {
       }
     }
   }
-  get_settings(place, std::move(found), 0);
+  get_settings(target, std::move(found), 0);
 }
 
 void start_config_set(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   if (!client.scope().may(rights::kAdmin, "")) {
-    return place.fail("NOPERM only administrators of the keyspace may use this command");
+    return target.fail("NOPERM only administrators of the keyspace may use this command");
   }
   if (arguments.size() % 2 != 0) {
-    return place.fail("ERR wrong number of arguments for 'config|set' command");
+    return target.fail("ERR wrong number of arguments for 'config|set' command");
   }
   Listing all;
   for (size_t at = 2; at < arguments.size(); at += 2) {
     const Setting* const setting = find_setting(arguments[at]);
     const std::string name(arguments[at].substr(0, 128));
     if (setting == nullptr) {
-      return place.fail("ERR Unknown option or number of arguments for CONFIG SET - '" + name +
-                        "'");
+      return target.fail("ERR Unknown option or number of arguments for CONFIG SET - '" + name +
+                         "'");
     }
     const bool is_twice = std::ranges::find(all, setting, &SettingValue::setting) != all.end();
     const std::string why(is_twice ? "duplicate parameter"
                                    : value_error(client, *setting, arguments[at + 1]));
     if (!why.empty()) {
-      return place.fail(set_failure(name, why));
+      return target.fail(set_failure(name, why));
     }
     if (const std::string error = client.scope().trust_error(); !error.empty()) {
-      return place.fail(error);
+      return target.fail(error);
     }
     all.push_back({setting, setting->name, std::string(arguments[at + 1])});
   }
   for (const SettingValue& listed : all) {
     client.audit("config|set " + std::string(listed.name), "asked");
   }
-  set_memory_and_settings(place, all);
+  set_memory_and_settings(target, all);
 }
 
 void run_config_resetstat(Client& client, Arguments, Reply& reply) {

@@ -40,9 +40,9 @@ redis::Type type_awaited_by(const redis::Command& command) {
 
 // ---- BlockedPop ---------------------------------------------------------------------------------
 
-BlockedPop::BlockedPop(const Dependencies& parts, const redis::Command& command,
+BlockedPop::BlockedPop(const Dependencies& deps, const redis::Command& command,
                        UniqueFunction<void()> on_blocked, Done done)
-    : parts_(parts),
+    : deps_(deps),
       command_(command),
       awaited_type_(type_awaited_by(command)),
       on_blocked_(std::move(on_blocked)),
@@ -52,19 +52,19 @@ void BlockedPop::start(Arguments arguments, const redis::KeyUses& uses, uint16_t
   ASSERT(state_ == State::kFirstAttempt && words_.empty());
   redis::append_command(arguments, words_);
   slot_ = slot;
-  started_at_ = parts_.backend.clock.now();
-  positions_ = parts_.queues.join(*this, parts_.scope.database(), uses);
+  started_at_ = deps_.backend.clock.now();
+  positions_ = deps_.queues.join(*this, deps_.scope.database(), uses);
   // The Raft group keeps a popped element until the pop is acknowledged. A connection's pop ids
   // form a series, in which each pop acknowledges the previous one. But a pipelining client may not
   // have received the previous reply yet. In that case, start a new series.
-  if (!parts_.connection.has_delivered(parts_.history.last_reply_end) &&
+  if (!deps_.connection.has_delivered(deps_.history.last_reply_end) &&
       !MUTANT(pipelined_pops_share_a_hold)) {
-    ++parts_.history.series;
+    ++deps_.history.series;
   }
   if (is_behind_waiting_command()) {
     return send(AttemptKind::kProbe);
   }
-  send(parts_.history.last_was_immediate ? AttemptKind::kWrite : AttemptKind::kQuery);
+  send(deps_.history.last_was_immediate ? AttemptKind::kWrite : AttemptKind::kQuery);
 }
 
 bool BlockedPop::is_behind_waiting_command() const {
@@ -84,41 +84,40 @@ void BlockedPop::pop_after_earlier_commands(Revision revision) {
     std::shared_ptr<Connection> owner;
     std::shared_ptr<BlockedPop> self;
   };
-  const auto pop = [pending = std::make_shared<DeferredAttempt>(DeferredAttempt{
-                        parts_.connection.shared_from_this(), shared_from_this()})] {
+  const auto pop = [pending = std::make_shared<DeferredAttempt>(
+                        DeferredAttempt{deps_.connection.shared_from_this(), shared_from_this()})] {
     if (const DeferredAttempt taken = std::exchange(*pending, {}); taken.self != nullptr) {
       taken.self->send(AttemptKind::kWrite);
     }
   };
-  parts_.queues.catch_up(group(), revision, pop);
-  parts_.backend.run_after(kCatchUpTimeout, pop);
+  deps_.queues.catch_up(group(), revision, pop);
+  deps_.backend.run_after(kCatchUpTimeout, pop);
 }
 
 void BlockedPop::retry(bool expects_element) {
   if (state_ != State::kWaiting) {
     return;
   }
-  if (parts_.connection.has_left_unnoticed()) {
+  if (deps_.connection.has_left_unnoticed()) {
     // The client has disconnected, so the next blocked command must get this wakeup. Closing the
     // connection calls end(), which wakes that command only after a key change, so fake one here.
     // Close from a timer, so that a long queue of disconnected clients causes no deep recursion.
     note_change(Revision(UINT64_MAX));
-    parts_.backend.run_after({},
-                             [owner = parts_.connection.shared_from_this()] { owner->close(); });
+    deps_.backend.run_after({}, [owner = deps_.connection.shared_from_this()] { owner->close(); });
     return;
   }
   state_ = State::kRetrying;
   const AttemptKind attempt = expects_element ? AttemptKind::kWrite : AttemptKind::kQuery;
-  if (parts_.scope.caller() == nullptr) {
+  if (deps_.scope.caller() == nullptr) {
     return send(attempt);
   }
   // Check the user's rights again, because they may have been revoked during the wait.
-  parts_.scope.when_current([this, self = shared_from_this(), attempt] {
+  deps_.scope.when_current([this, self = shared_from_this(), attempt] {
     Reader reader(words_);
     std::vector<std::string_view> words;
     Status status;
     if (redis::read_command(reader, words)) {
-      status = kv::Api::permit(parts_.scope.caller(), parts_.scope.keyspace(), command_, words);
+      status = kv::Api::permit(deps_.scope.caller(), deps_.scope.keyspace(), command_, words);
     } else {
       status = Status(Code::kInternal, "cannot decode the blocked command");
     }
@@ -132,8 +131,8 @@ void BlockedPop::retry(bool expects_element) {
 
 void BlockedPop::send(AttemptKind attempt) {
   ASSERT(state_ == State::kFirstAttempt || state_ == State::kRetrying);
-  pop_id_ = parts_.history.next_id();
-  parts_.pipeline.start(
+  pop_id_ = deps_.history.next_id();
+  deps_.pipeline.start(
       {.commands = words_,
        .slot = slot_,
        .writes = attempt == AttemptKind::kWrite && (command_.flags & redis::kWrite) != 0,
@@ -151,7 +150,7 @@ void BlockedPop::on_answer(const Status& status, const kv::BatchResult& ran) {
     return pop_after_earlier_commands(ran.revision);
   }
   const bool found_nothing = status.ok() && ran.end == kv::BatchResult::Outcome::kBlocked;
-  parts_.history.last_was_immediate = state_ == State::kFirstAttempt && !found_nothing;
+  deps_.history.last_was_immediate = state_ == State::kFirstAttempt && !found_nothing;
   if (found_nothing) {
     return wait(ran);
   }
@@ -171,15 +170,15 @@ void BlockedPop::on_answer(const Status& status, const kv::BatchResult& ran) {
   if (key_was_replaced && positions_.size() == 1 && (command_.flags & redis::kDenyOom) == 0) {
     return wait(ran);
   }
-  if (ran.has_unacked_pop && (stop_ == StopRequest::kAbandoned || parts_.connection.is_closed())) {
-    parts_.unacked.put_back(group(), pop_id_);
+  if (ran.has_unacked_pop && (stop_ == StopRequest::kAbandoned || deps_.connection.is_closed())) {
+    deps_.unacked.put_back(group(), pop_id_);
     return end(Status(Code::kUnavailable, "the client has disconnected"), {});
   }
   // end() may close the connection, which drops the server's reference to it.
-  const std::shared_ptr<Connection> owner = parts_.connection.shared_from_this();
+  const std::shared_ptr<Connection> owner = deps_.connection.shared_from_this();
   end(status, ran.replies);
   if (ran.has_unacked_pop) {
-    parts_.unacked.add(parts_.connection, parts_.history, group(), pop_id_);
+    deps_.unacked.add(deps_.connection, deps_.history, group(), pop_id_);
   }
 }
 
@@ -197,7 +196,7 @@ void BlockedPop::wait(const kv::BatchResult& ran) {
   }
   // The attempt found no element at `ran.revision`. Retry at once if a key has changed since then.
   // Also retry if our subscription to changes starts after that revision and may have missed some.
-  const Revision followed_after = parts_.queues.follow(group(), ran.revision);
+  const Revision followed_after = deps_.queues.follow(group(), ran.revision);
   if (std::max(std::exchange(changed_at_, {}), followed_after) > ran.revision) {
     retry(false);
   }
@@ -210,7 +209,7 @@ void BlockedPop::begin_timeout(uint64_t millis) {
     return;
   }
   const Instant due = started_at_ + Duration::millis(static_cast<int64_t>(millis));
-  timer_ = parts_.backend.run_after(due - parts_.backend.clock.now(), [weak = weak_from_this()] {
+  timer_ = deps_.backend.run_after(due - deps_.backend.clock.now(), [weak = weak_from_this()] {
     if (const std::shared_ptr<BlockedPop> self = weak.lock()) {
       self->timer_ = env::TimerId::kNone;
       self->unblock();
@@ -239,16 +238,16 @@ void BlockedPop::end(const Status& status, std::string_view reply) {
   ASSERT(state_ != State::kDone);
   // The callback done_ may drop the last other references to this object and to the connection.
   const std::shared_ptr<BlockedPop> self = shared_from_this();
-  const std::shared_ptr<Connection> owner = parts_.connection.shared_from_this();
+  const std::shared_ptr<Connection> owner = deps_.connection.shared_from_this();
   state_ = State::kDone;
   if (timer_ != env::TimerId::kNone) {
-    parts_.backend.timer.cancel(timer_);
+    deps_.backend.timer.cancel(timer_);
   }
   // Each new element wakes only one blocked command. This command may have been woken for an
   // element that it did not take, so wake the next command on each key. That is unnecessary if this
   // command was stopped, as by a timeout, and none of its keys changed.
   const bool wakes_others = stop_ == StopRequest::kNone || !changed_at_.none();
-  const WaitQueues::Pops successors = parts_.queues.leave(group(), positions_, wakes_others);
+  const WaitQueues::Pops successors = deps_.queues.leave(group(), positions_, wakes_others);
   done_(status, reply);
   for (const std::shared_ptr<BlockedPop>& successor : successors) {
     successor->retry(false);

@@ -170,7 +170,7 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   using Done = UniqueFunction<void(const Status&, std::string_view reply)>;
 
   // `on_blocked` is called when the first attempt has found nothing.
-  BlockedPop(const Dependencies& parts, const redis::Command& command,
+  BlockedPop(const Dependencies& deps, const redis::Command& command,
              UniqueFunction<void()> on_blocked, Done done);
 
   // The object must be owned by a shared_ptr.
@@ -191,7 +191,7 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   // Runs the command again if the state is kWaiting. Normally a read-only query first checks for
   // data, to avoid a useless log entry. If `expects_element` is true, that query is skipped.
   void retry(bool expects_element);
-  [[nodiscard]] GroupId group() const { return parts_.pipeline.group(); }
+  [[nodiscard]] GroupId group() const { return deps_.pipeline.group(); }
   [[nodiscard]] redis::Type awaited_type() const { return awaited_type_; }
 
  private:
@@ -210,7 +210,7 @@ class BlockedPop : public std::enable_shared_from_this<BlockedPop> {
   void end_if_waiting();
   void end(const Status& status, std::string_view reply);
 
-  const Dependencies parts_;
+  const Dependencies deps_;
   const redis::Command& command_;
   const redis::Type awaited_type_;
   UniqueFunction<void()> on_blocked_;

@@ -590,20 +590,20 @@ void Client::send_alone(const CommandTable::Entry& entry, Arguments arguments, R
 
 void Client::block(const redis::Command& command, Arguments arguments, Route route) {
   ASSERT(blocked_ == nullptr || connection_.is_closed());
-  const BlockedPop::Dependencies parts{context_,
-                                       context_.wait_queues,
-                                       context_.unacked_pops,
-                                       connection_,
-                                       scope_,
-                                       pipeline_of(route.group),
-                                       pops_};
+  const BlockedPop::Dependencies deps{context_,
+                                      context_.wait_queues,
+                                      context_.unacked_pops,
+                                      connection_,
+                                      scope_,
+                                      pipeline_of(route.group),
+                                      pops_};
   const auto on_blocked = [this] { context_.tracking.resume(connection_.id()); };
   const auto done = [this, ticket = begin(Ordering::kExclusive)](const Status& status,
                                                                  std::string_view bytes) {
     blocked_.reset();
     finish(ticket, status, OnUnanswered::kClose, [&](Reply& reply) { reply.out().append(bytes); });
   };
-  const auto pop = std::make_shared<BlockedPop>(parts, command, on_blocked, done);
+  const auto pop = std::make_shared<BlockedPop>(deps, command, on_blocked, done);
   blocked_ = pop;
   pop->start(arguments, uses_, route.slot);
   if (is_gone_) {
@@ -621,22 +621,22 @@ void Client::run_in(const std::vector<GroupId>& groups, Arguments words, Answere
     Status failure = {};
     std::string reply = {};
   };
-  const auto join = std::make_shared<FanOut>(FanOut{groups.size(), std::move(done)});
+  const auto fan_out = std::make_shared<FanOut>(FanOut{groups.size(), std::move(done)});
   for (const GroupId group : groups) {
     Batch batch;
     batch.add(*command, words);
-    start(group, std::move(batch), [join](const Status& status, const kv::BatchResult& ran) {
+    start(group, std::move(batch), [fan_out](const Status& status, const kv::BatchResult& ran) {
       // The client gets one error for all groups. Once a group's outcome is unknown, keep that
       // error: a definite failure would suggest that the command had no effect.
-      if (!status.ok() && !is_unanswered(join->failure)) {
-        join->failure = status;
+      if (!status.ok() && !is_unanswered(fan_out->failure)) {
+        fan_out->failure = status;
       }
-      if (!join->reply.starts_with('-')) {
-        join->reply = ran.replies;
+      if (!fan_out->reply.starts_with('-')) {
+        fan_out->reply = ran.replies;
       }
-      ASSERT(join->groups_left > 0);
-      if (--join->groups_left == 0) {
-        join->done(join->failure, join->reply);
+      ASSERT(fan_out->groups_left > 0);
+      if (--fan_out->groups_left == 0) {
+        fan_out->done(fan_out->failure, fan_out->reply);
       }
     });
   }

@@ -85,22 +85,22 @@ void log_in_unless_watching(Client& client, const listener::Credentials& credent
 }
 
 void start_auth(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   const bool has_user = arguments.size() == 3;
   const std::string_view user = has_user ? arguments[1] : "default";
   if (arguments.size() > 3) {
-    place.fail(kSyntaxError);
+    target.fail(kSyntaxError);
   } else if (client.context().gate != nullptr) {
     log_in_unless_watching(client, credentials_of(user, arguments.back()),
-                           [place](const Status& status) {
-                             place.finish([&](Reply& reply) { write_auth_result(status, reply); });
+                           [target](const Status& status) {
+                             target.finish([&](Reply& reply) { write_auth_result(status, reply); });
                            });
   } else if (user != "default") {
-    place.fail(kWrongPass);
+    target.fail(kWrongPass);
   } else if (!has_user) {
-    place.fail(kNoPassword);
+    target.fail(kNoPassword);
   } else {
-    place.finish([](Reply& reply) { reply.ok(); });
+    target.finish([](Reply& reply) { reply.ok(); });
   }
 }
 
@@ -563,10 +563,10 @@ void start_client_interrupt(Client& client, Arguments arguments, ReplyTicket tic
   // filters are far shorter.
   constexpr size_t kForwardedBytesMax = 64 * 1024;
   Context& context = client.context();
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   KillFilter filter;
   if (const std::string error = parse_interrupt(context, arguments, filter); !error.empty()) {
-    return place.fail(error);
+    return target.fail(error);
   }
   const std::vector<NodeId> nodes = nodes_to_interrupt(client, filter);
   std::string command;
@@ -574,10 +574,10 @@ void start_client_interrupt(Client& client, Arguments arguments, ReplyTicket tic
     Writer(command).bytes(word);
   }
   if (command.size() > kForwardedBytesMax) {
-    return place.fail("ERR the filters must not be longer than 64 KiB");
+    return target.fail("ERR the filters must not be longer than 64 KiB");
   }
   const auto reply = std::make_shared<InterruptReply>(
-      InterruptReply{place, arguments.size() == 3 && !filter.unblock_with, nodes.size() + 1});
+      InterruptReply{target, arguments.size() == 3 && !filter.unblock_with, nodes.size() + 1});
   for (const NodeId node : nodes) {
     context.topology.interrupt_clients(
         node, command, [reply](std::optional<uint64_t> count) { reply->add(count); });

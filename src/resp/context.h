@@ -90,12 +90,12 @@ struct Context : Backend {
     Server& server;
     CommandTable& table;
   };
-  explicit Context(const Dependencies& parts)
-      : Backend{parts.kv, parts.keyspaces, parts.clock, parts.timer},
-        services(parts.services),
-        topology(parts.topology),
-        server(parts.server),
-        table(parts.table) {
+  explicit Context(const Dependencies& deps)
+      : Backend{deps.kv, deps.keyspaces, deps.clock, deps.timer},
+        services(deps.services),
+        topology(deps.topology),
+        server(deps.server),
+        table(deps.table) {
     on_written = [this](uint64_t connection, const WrittenRevisions& write) {
       tracking.note_write(connection, write);
     };

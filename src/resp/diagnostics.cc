@@ -232,14 +232,14 @@ void ClientPause::finish_at_end(Connection& connection, ReplyTicket ticket) {
 
 namespace {
 
-void pause_all_nodes(const ReplyTarget& place, Duration time, bool holds_reads) {
-  Context& context = place.client().context();
+void pause_all_nodes(const ReplyTarget& target, Duration time, bool holds_reads) {
+  Context& context = target.client().context();
   context.pause.set(time, holds_reads);
-  context.topology.pause_others(time, holds_reads, [place](bool is_confirmed) {
+  context.topology.pause_others(time, holds_reads, [target](bool is_confirmed) {
     if (!is_confirmed) {
-      return place.fail("UNKNOWN another node has not confirmed the command; repeat it");
+      return target.fail("UNKNOWN another node has not confirmed the command; repeat it");
     }
-    place.finish([](Reply& reply) { reply.ok(); });
+    target.finish([](Reply& reply) { reply.ok(); });
   });
 }
 
@@ -335,21 +335,21 @@ constexpr CommandSpec kDiagnosticCommands[] = {
 }  // namespace
 
 void start_client_pause(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   const std::string_view mode = arguments.size() == 4 ? arguments[3] : "all";
   int64_t millis = 0;
   if (arguments.size() > 4) {
-    place.fail(kSyntaxError);
+    target.fail(kSyntaxError);
   } else if (!is_word(mode, "all") && !is_word(mode, "write")) {
-    place.fail("ERR CLIENT PAUSE mode must be WRITE or ALL");
+    target.fail("ERR CLIENT PAUSE mode must be WRITE or ALL");
   } else if (!parse_integer(arguments[2], millis) || millis > kPauseMillisMax) {
-    place.fail("ERR timeout is not an integer or out of range");
+    target.fail("ERR timeout is not an integer or out of range");
   } else if (millis < 0) {
-    place.fail("ERR timeout is negative");
+    target.fail("ERR timeout is negative");
   } else if (millis == 0) {
-    place.finish([](Reply& reply) { reply.ok(); });
+    target.finish([](Reply& reply) { reply.ok(); });
   } else {
-    pause_all_nodes(place, Duration::millis(millis), is_word(mode, "all"));
+    pause_all_nodes(target, Duration::millis(millis), is_word(mode, "all"));
   }
 }
 

@@ -8,10 +8,10 @@
 
 namespace quorate::resp {
 
-Frontend::Frontend(const Dependencies& parts, Options options)
-    : table_(parts.commands, parts.metrics, options.sentinel_names.empty()),
-      server_(parts.loop, parts.clock, std::move(options.server), parts.metrics),
-      context_({parts.kv, parts.keyspaces, parts.services, parts.clock, parts.timer, parts.topology,
+Frontend::Frontend(const Dependencies& deps, Options options)
+    : table_(deps.commands, deps.metrics, options.sentinel_names.empty()),
+      server_(deps.loop, deps.clock, std::move(options.server), deps.metrics),
+      context_({deps.kv, deps.keyspaces, deps.services, deps.clock, deps.timer, deps.topology,
                 server_, table_}) {
   context_.version = std::move(options.version);
   context_.process = options.process;
@@ -38,8 +38,8 @@ Frontend::Frontend(const Dependencies& parts, Options options)
       entry->rejected += calls.denied;
     }
   };
-  context_.begun = parts.clock.now();
-  const auto wall = static_cast<uint64_t>(parts.clock.wall().micros());
+  context_.begun = deps.clock.now();
+  const auto wall = static_cast<uint64_t>(deps.clock.wall().micros());
   context_.random_state = wall;
   // A SCAN cursor is the number of a position that this process stores. Start at a pseudo-random
   // number, so that a cursor of another process is unlikely to be mistaken for one of ours. Cursors

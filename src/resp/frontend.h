@@ -45,7 +45,7 @@ class Frontend {
     // must then be sentinel_families().
     std::vector<std::string> sentinel_names = {};
   };
-  Frontend(const Dependencies& parts, Options options);
+  Frontend(const Dependencies& deps, Options options);
   ~Frontend();
   Frontend(const Frontend&) = delete;
   Frontend& operator=(const Frontend&) = delete;

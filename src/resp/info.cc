@@ -296,13 +296,13 @@ struct Info {
 
 // Collects the data for INFO or MEMORY STATS, and then replies by calling `write`. The key counts
 // are left out if there is no leader, or if the user may not read all keys.
-void reply_with_facts(const ReplyTarget& place, bool counts_keys,
+void reply_with_facts(const ReplyTarget& target, bool counts_keys,
                       std::function<void(const InfoSources&, Reply&)> write) {
-  Client& client = place.client();
+  Client& client = target.client();
   Context& context = client.context();
   const InfoSources facts{context, context.is_cluster(client.keyspace()),
                           context.has_majority(client.keyspace()), client.connection().port()};
-  const auto info = std::make_shared<Info>(place, facts, std::move(write));
+  const auto info = std::make_shared<Info>(target, facts, std::move(write));
   counts_keys = counts_keys && facts.has_majority && client.scope().has_grant();
   if (counts_keys) {
     ++info->awaited;

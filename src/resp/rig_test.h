@@ -117,16 +117,16 @@ class TwoGroups final : public state::NotifyingProposer, public Topology {
     }
   }
   void serve(HeldRequest& held) {
-    state::Machines::ApplyResult said{failure, {}};
+    state::Machines::ApplyResult response{failure, {}};
     const GroupId group = held.query ? held.query->group : held.command.group;
     if (failure.ok() && held.query) {
       held.query->body = held.body;
-      said = machines_.query(*held.query, clock_.wall());
+      response = machines_.query(*held.query, clock_.wall());
     } else if (failure.ok()) {
       held.command.body = held.body;
-      said = machines_.apply(held.command, clock_.wall());
+      response = machines_.apply(held.command, clock_.wall());
     }
-    held.done(said.status, said.answer, {group, machines_.index(), {}, NodeId(1)});
+    held.done(response.status, response.answer, {group, machines_.index(), {}, NodeId(1)});
   }
 
   const TestClock& clock_;

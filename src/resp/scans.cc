@@ -39,19 +39,19 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
 
   // Runs the scan, and calls `on_page` for each page. At the end, it replies to the command with
   // `write_reply` or with an error. That may happen before this function returns.
-  static void start(const ReplyTarget& place, ScanPlan plan, OnPage on_page,
+  static void start(const ReplyTarget& target, ScanPlan plan, OnPage on_page,
                     WriteReply write_reply) {
     const std::string end = kv::prefix_end(plan.prefix);
     const kv::Scan all{.keyspace = plan.keyspace, .range = {plan.prefix, end}};
-    if (const Status status = kv::permit(place.client().caller(), all); !status.ok()) {
-      return place.fail(status);
+    if (const Status status = kv::permit(target.client().caller(), all); !status.ok()) {
+      return target.fail(status);
     }
-    std::make_shared<KeyScan>(place, std::move(plan), std::move(on_page), std::move(write_reply))
+    std::make_shared<KeyScan>(target, std::move(plan), std::move(on_page), std::move(write_reply))
         ->read_page();
   }
 
-  KeyScan(ReplyTarget place, ScanPlan plan, OnPage on_page, WriteReply write_reply)
-      : place_(std::move(place)),
+  KeyScan(ReplyTarget target, ScanPlan plan, OnPage on_page, WriteReply write_reply)
+      : target_(std::move(target)),
         plan_(std::move(plan)),
         on_page_(std::move(on_page)),
         write_reply_(std::move(write_reply)),
@@ -68,23 +68,23 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
                                   .bytes_max = kScanWorkPerTurn / plan_.cost_per_byte,
                                   .random = plan_.random}),
                body);
-    place_.client().context().kv.proposer().query(
+    target_.client().context().kv.proposer().query(
         {.group = plan_.groups[group_],
          .service = state::ServiceId::kKv,
          .mode = state::kUnspecifiedRead,
          .body = body,
-         .user = user_hash_of(place_.client().caller())},
+         .user = user_hash_of(target_.client().caller())},
         [self = shared_from_this()](const Status& status, std::string_view answer,
                                     const state::AnswerOrigin& origin) {
           const Result<kv::ScanPage> page = kv::result_of<kv::ScanPage>(status, answer);
-          self->place_.report_if_timed_out(page, origin);
+          self->target_.report_if_timed_out(page, origin);
           self->on_answer(page);
         });
   }
 
   void on_answer(const Result<kv::ScanPage>& page) {
     if (!page.ok()) {
-      return place_.fail(page.status());
+      return target_.fail(page.status());
     }
     const bool wants_more = on_page_(plan_.groups[group_], *page);
     if (page->resume.empty()) {
@@ -95,8 +95,8 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
     if (page->resume.empty()) {
       ++group_;
     }
-    if (!wants_more || group_ == plan_.groups.size() || place_.connection->is_closed()) {
-      return place_.finish(write_reply_);
+    if (!wants_more || group_ == plan_.groups.size() || target_.connection->is_closed()) {
+      return target_.finish(write_reply_);
     }
     // If this node is the leader, query() calls back at once, so the scan would read all pages
     // without returning to the event loop. Count the work, and yield when it reaches
@@ -109,11 +109,11 @@ class KeyScan : public std::enable_shared_from_this<KeyScan> {
       return read_page();
     }
     work_ = 0;
-    Context& context = place_.client().context();
+    Context& context = target_.client().context();
     context.timer.defer(context.lifetime.guard([self = shared_from_this()] { self->read_page(); }));
   }
 
-  const ReplyTarget place_;
+  const ReplyTarget target_;
   const ScanPlan plan_;
   OnPage on_page_;
   WriteReply write_reply_;
@@ -248,18 +248,18 @@ struct ScanCall {
 
 void start_scan(Client& client, Arguments arguments, ReplyTicket ticket) {
   Context& context = client.context();
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   uint64_t cursor = 0;
   if (!parse_cursor(arguments[1], cursor)) {
-    return place.fail("ERR invalid cursor");
+    return target.fail("ERR invalid cursor");
   }
   ScanOptions options;
   if (const std::string error = parse_scan(arguments, options); !error.empty()) {
-    return place.fail(error);
+    return target.fail(error);
   }
   std::optional<Glob> pattern = Glob::compile(options.pattern);
   if (!pattern.has_value()) {
-    return place.fail(redis::kPatternTooLong);
+    return target.fail(redis::kPatternTooLong);
   }
   KeyScan::ScanPlan plan = plan_of(client);
   plan.prefix = literal_prefix(options.pattern);
@@ -276,10 +276,10 @@ void start_scan(Client& client, Arguments arguments, ReplyTicket ticket) {
   auto scan_from = [=, plan = std::move(plan), write = timed(client, arguments, write_reply)](
                        std::string_view position) mutable {
     if (cursor != 0 && !resume_at(position, plan)) {
-      return place.fail("ERR invalid cursor");
+      return target.fail("ERR invalid cursor");
     }
     KeyScan::start(
-        place, std::move(plan),
+        target, std::move(plan),
         [call](GroupId group, const kv::ScanPage& page) { return call->on_page(group, page); },
         std::move(write));
   };
@@ -295,10 +295,10 @@ void start_scan(Client& client, Arguments arguments, ReplyTicket ticket) {
 // ---- KEYS and RANDOMKEY -------------------------------------------------------------------------
 
 void start_keys(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   std::optional<Glob> pattern = Glob::compile(arguments[1]);
   if (!pattern.has_value()) {
-    return place.fail(redis::kPatternTooLong);
+    return target.fail(redis::kPatternTooLong);
   }
   KeyScan::ScanPlan plan = plan_of(client);
   plan.prefix = literal_prefix(arguments[1]);
@@ -315,7 +315,7 @@ void start_keys(Client& client, Arguments arguments, ReplyTicket ticket) {
     constexpr size_t kBulkFrameBytesMin = 6;  // "$1\r\n" and "\r\n"
     return found->bytes + found->keys.size() * kBulkFrameBytesMin <= limits::kRedisReplyBytesMax;
   };
-  KeyScan::start(place, std::move(plan), std::move(on_page),
+  KeyScan::start(target, std::move(plan), std::move(on_page),
                  timed(client, arguments, [found](Reply& reply) { found->write(reply); }));
 }
 
@@ -355,15 +355,15 @@ std::optional<uint16_t> parse_slot(std::string_view text) {
 
 // Calls `visit` for each key in the hash slot, until `visit` returns false. Keys are not indexed by
 // slot, so this function scans the slot's whole group.
-void scan_slot(const ReplyTarget& place, uint16_t slot,
+void scan_slot(const ReplyTarget& target, uint16_t slot,
                UniqueFunction<bool(std::string_view key)> visit, KeyScan::WriteReply write_reply) {
-  const kv::KeyspaceId keyspace = place.client().keyspace();
+  const kv::KeyspaceId keyspace = target.client().keyspace();
   auto on_page = [slot, visit = std::move(visit)](GroupId, const kv::ScanPage& page) mutable {
     return std::ranges::all_of(page.items, [&](const kv::Item& item) {
       return slot_of(item.key) != slot || visit(item.key);
     });
   };
-  KeyScan::start(place, {keyspace, {place.client().context().kv.group_of_slot(keyspace, slot)}},
+  KeyScan::start(target, {keyspace, {target.client().context().kv.group_of_slot(keyspace, slot)}},
                  std::move(on_page), std::move(write_reply));
 }
 
@@ -385,40 +385,40 @@ void start_dbsize(Client& client, Arguments, ReplyTicket ticket) {
 // Implements FLUSHDB and FLUSHALL: deletes the keys of the databases from `db` up to `end`, in
 // batches. Keys that are added meanwhile may be deleted, too. The caller's rights are checked only
 // for the first batch; for the others, `caller` is null.
-void flush(const ReplyTarget& place, redis::Db db, redis::Db end, const Caller* caller) {
-  place.client().context().kv.delete_range(
-      {.keyspace = kv::keyspace_of(place.client().keyspace(), db), .is_flush = true},
+void flush(const ReplyTarget& target, redis::Db db, redis::Db end, const Caller* caller) {
+  target.client().context().kv.delete_range(
+      {.keyspace = kv::keyspace_of(target.client().keyspace(), db), .is_flush = true},
       {.session = state::kOwnSession, .caller = caller},
-      [place, db, end](const Result<kv::DeleteResult>& removed, const state::AnswerOrigin&) {
-        if (removed.status().reason() == Reason::kOverloaded && !place.connection->is_closed()) {
-          place.client().context().run_after(Duration::millis(2),
-                                             [place, db, end] { flush(place, db, end, nullptr); });
+      [target, db, end](const Result<kv::DeleteResult>& removed, const state::AnswerOrigin&) {
+        if (removed.status().reason() == Reason::kOverloaded && !target.connection->is_closed()) {
+          target.client().context().run_after(
+              Duration::millis(2), [target, db, end] { flush(target, db, end, nullptr); });
           return;
         }
         if (!removed.ok()) {
-          return place.fail(removed.status());
+          return target.fail(removed.status());
         }
         const auto next = static_cast<redis::Db>(removed->more ? db : db + 1);
         if (next < end) {
-          flush(place, next, end, nullptr);
+          flush(target, next, end, nullptr);
         } else {
-          place.finish([](Reply& reply) { reply.ok(); });
+          target.finish([](Reply& reply) { reply.ok(); });
         }
       });
 }
 
 template <bool kAllDatabases>
 void start_flush(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   const bool is_valid =
       arguments.size() == 1 || is_word(arguments[1], "async") || is_word(arguments[1], "sync");
   if (!is_valid || arguments.size() > 2) {
-    return place.fail(kSyntaxError);
+    return target.fail(kSyntaxError);
   }
   if (kAllDatabases) {
-    flush(place, 0, redis::kDatabases, client.caller());
+    flush(target, 0, redis::kDatabases, client.caller());
   } else {
-    flush(place, client.scope().db(), client.scope().db() + 1, client.caller());
+    flush(target, client.scope().db(), client.scope().db() + 1, client.caller());
   }
 }
 
@@ -440,25 +440,25 @@ constexpr CommandSpec kScanCommands[] = {
 }  // namespace
 
 void start_countkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   const std::optional<uint16_t> slot = parse_slot(arguments[2]);
   if (!slot.has_value()) {
-    return place.fail("ERR Invalid slot");
+    return target.fail("ERR Invalid slot");
   }
   const auto count = std::make_shared<int64_t>(0);
   const auto visit = [count](std::string_view) {
     ++*count;
     return true;
   };
-  scan_slot(place, *slot, visit, [count](Reply& reply) { reply.integer(*count); });
+  scan_slot(target, *slot, visit, [count](Reply& reply) { reply.integer(*count); });
 }
 
 void start_getkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   const std::optional<uint16_t> slot = parse_slot(arguments[2]);
   int64_t wanted = 0;
   if (!slot.has_value() || !parse_integer(arguments[3], wanted) || wanted < 0) {
-    return place.fail("ERR Invalid slot or number of keys");
+    return target.fail("ERR Invalid slot or number of keys");
   }
   const size_t count = std::min(static_cast<size_t>(wanted), limits::kBatchItemsMax);
   const auto found = std::make_shared<KeyList>();
@@ -468,7 +468,7 @@ void start_getkeysinslot(Client& client, Arguments arguments, ReplyTicket ticket
     }
     return found->keys.size() < count;
   };
-  scan_slot(place, *slot, visit, [found](Reply& reply) { found->write(reply); });
+  scan_slot(target, *slot, visit, [found](Reply& reply) { found->write(reply); });
 }
 
 std::span<const CommandSpec> scan_rows() { return kScanCommands; }

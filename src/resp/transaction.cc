@@ -296,10 +296,10 @@ std::string watch_error(Client& client, Arguments keys, Route& route) {
   return {};
 }
 
-void finish_watch(const ReplyTarget& place, const Status& status,
+void finish_watch(const ReplyTarget& target, const Status& status,
                   std::span<const Transaction::WatchedKey> keys) {
-  place.client().finish(place.ticket, status, OnUnanswered::kClose, [&](Reply& reply) {
-    if (const std::string_view error = place.client().transaction().watch(keys); !error.empty()) {
+  target.client().finish(target.ticket, status, OnUnanswered::kClose, [&](Reply& reply) {
+    if (const std::string_view error = target.client().transaction().watch(keys); !error.empty()) {
       reply.error(error);
     } else {
       reply.ok();
@@ -310,17 +310,17 @@ void finish_watch(const ReplyTarget& place, const Status& status,
 // Completes a WATCH that includes missing keys. A missing key has no revision to compare at EXEC,
 // so this records the group's current revision instead. EXEC then checks whether the key has
 // changed since that revision.
-void watch_missing_keys(const ReplyTarget& place, GroupId group,
+void watch_missing_keys(const ReplyTarget& target, GroupId group,
                         std::vector<Transaction::WatchedKey> keys) {
-  place.client().context().kv.stats_of(
+  target.client().context().kv.stats_of(
       group, {}, {},
-      [place, keys = std::move(keys)](const Result<kv::Usage>& usage,
-                                      const state::AnswerOrigin& origin) mutable {
-        place.report_if_timed_out(usage, origin);
+      [target, keys = std::move(keys)](const Result<kv::Usage>& usage,
+                                       const state::AnswerOrigin& origin) mutable {
+        target.report_if_timed_out(usage, origin);
         for (Transaction::WatchedKey& key : keys) {
           key.since = usage.ok() ? usage->revision : Revision();
         }
-        finish_watch(place, usage.status(), keys);
+        finish_watch(target, usage.status(), keys);
       });
 }
 
@@ -328,20 +328,20 @@ void watch_missing_keys(const ReplyTarget& place, GroupId group,
 // GET a key, and another client could change the key before its revision is recorded. EXEC would
 // then miss that change.
 void start_watch(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   const Arguments keys = arguments.subspan(1);
   Route route;
   if (const std::string error = watch_error(client, keys, route); !error.empty()) {
-    return place.fail(error);
+    return target.fail(error);
   }
   kv::GetMany query;
   query.keyspace = client.database();
   query.with_values = false;
   query.keys.assign(keys.begin(), keys.end());
-  auto on_items = [place, group = route.group, db = client.scope().db(),
+  auto on_items = [target, group = route.group, db = client.scope().db(),
                    names = std::vector<std::string>(keys.begin(), keys.end())](
                       const Result<kv::GetManyResult>& items, const state::AnswerOrigin& origin) {
-    place.report_if_timed_out(items, origin);
+    target.report_if_timed_out(items, origin);
     std::vector<Transaction::WatchedKey> found;
     bool has_missing = false;
     for (size_t at = 0; items.ok() && at < names.size(); ++at) {
@@ -350,9 +350,9 @@ void start_watch(Client& client, Arguments arguments, ReplyTicket ticket) {
       has_missing = has_missing || item.modified.none();
     }
     if (has_missing) {
-      watch_missing_keys(place, group, std::move(found));
+      watch_missing_keys(target, group, std::move(found));
     } else {
-      finish_watch(place, items.status(), found);
+      finish_watch(target, items.status(), found);
     }
   };
   client.context().kv.get_many(query, {.caller = client.caller()}, std::move(on_items));

@@ -68,9 +68,10 @@ const verb::AnyApi& api_of(Client& client, const VerbCommand& command) {
   return *found;
 }
 
-void answer(const ReplyTarget& place, const VerbInfo& verb, const Result<verb::Printable>& answer) {
+void answer(const ReplyTarget& target, const VerbInfo& verb,
+            const Result<verb::Printable>& answer) {
   if (answer.ok()) {
-    place.finish([&](Reply& reply) {
+    target.finish([&](Reply& reply) {
       if (verb.verb.page.empty()) {
         ReplySink::write(*answer, verb.verb.reply, reply);
       } else {
@@ -78,9 +79,9 @@ void answer(const ReplyTarget& place, const VerbInfo& verb, const Result<verb::P
       }
     });
   } else if (verb.is_query && answer.status().code() == Code::kNotFound) {
-    place.finish([](Reply& reply) { reply.null(); });
+    target.finish([](Reply& reply) { reply.null(); });
   } else {
-    place.finish([&](Reply& reply) { write_refusal(answer.status(), reply); });
+    target.finish([&](Reply& reply) { write_refusal(answer.status(), reply); });
   }
 }
 
@@ -105,9 +106,9 @@ Session::AcceptResult flow_verb(Client& client, Arguments arguments) {
   api_of(client, command)
       .call(*command.verb, source, call_options(client),
             [place = place_of(client, *ticket), &verb = *command.verb](
-                const Result<verb::Printable>& said, const state::AnswerOrigin& origin) {
-              place.report_if_timed_out(said, origin, RequestKind::kService);
-              answer(place, verb, said);
+                const Result<verb::Printable>& response, const state::AnswerOrigin& origin) {
+              place.report_if_timed_out(response, origin, RequestKind::kService);
+              answer(place, verb, response);
             });
   return Session::AcceptResult::kYes;
 }
@@ -116,7 +117,7 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
   const VerbCommand& command = command_of(client, arguments[0]);
   const VerbInfo& verb = *command.verb;
   const verb::AnyApi& api = api_of(client, command);
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   audit_verb(client, command, arguments);
   ArgumentSource source(arguments.subspan(1), command.fields);
   verb::CallOptions options = call_options(client);
@@ -131,21 +132,21 @@ void start_verb(Client& client, Arguments arguments, ReplyTicket ticket) {
   const auto ended = std::make_shared<bool>(false);
   const uint64_t call =
       api.call(verb, source, options,
-               [place, ended, &verb, blocks = options.until != Instant()](
-                   const Result<verb::Printable>& said, const state::AnswerOrigin& origin) {
+               [target, ended, &verb, blocks = options.until != Instant()](
+                   const Result<verb::Printable>& response, const state::AnswerOrigin& origin) {
                  *ended = true;
                  if (!blocks) {
-                   place.report_if_timed_out(said, origin, RequestKind::kService);
+                   target.report_if_timed_out(response, origin, RequestKind::kService);
                  }
                  if (verb.may_wait) {
-                   place.end_wait();
+                   target.end_wait();
                  }
-                 answer(place, verb, said);
+                 answer(target, verb, response);
                });
   if (verb.may_wait && !*ended) {
-    client.begin_wait([&api, call, place] {
+    client.begin_wait([&api, call, target] {
       api.give_up(call);
-      place.fail("UNAVAILABLE the wait was cancelled");
+      target.fail("UNAVAILABLE the wait was cancelled");
     });
   }
 }

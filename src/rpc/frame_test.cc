@@ -160,7 +160,7 @@ Instant at(int64_t ms) { return Instant::from_nanos(ms * 1'000'000); }
 
 std::string beat(uint64_t incarnation, uint8_t level = 0) {
   std::string bytes;
-  Liveness(Duration(), incarnation, level).write_beat(bytes);
+  Liveness(Duration(), incarnation, level).write_heartbeat(bytes);
   return bytes;
 }
 
@@ -184,7 +184,8 @@ TEST(Liveness, a_peer_is_alive_from_its_first_heartbeat_until_the_timeout_after_
   };
   for (const Row& row : rows) {
     if (row.incarnation != 0) {
-      EXPECT_EQ(liveness.on_beat(peer, beat(row.incarnation), at(row.ms)), row.heard) << row.ms;
+      EXPECT_EQ(liveness.on_heartbeat(peer, beat(row.incarnation), at(row.ms)), row.heard)
+          << row.ms;
     }
     EXPECT_EQ(liveness.alive(peer, at(row.ms)), row.alive) << row.ms;
     EXPECT_EQ(liveness.take_lost(at(row.ms)).size(), row.lost) << row.ms;
@@ -193,9 +194,9 @@ TEST(Liveness, a_peer_is_alive_from_its_first_heartbeat_until_the_timeout_after_
 
 TEST(Liveness, a_malformed_heartbeat_is_ignored) {
   Liveness liveness(Duration::millis(100), 1, 0);
-  EXPECT_EQ(liveness.on_beat(NodeId(2), "short", at(0)), LivenessChange::kMalformed);
+  EXPECT_EQ(liveness.on_heartbeat(NodeId(2), "short", at(0)), LivenessChange::kMalformed);
   EXPECT_FALSE(liveness.alive(NodeId(2), at(0)));
-  EXPECT_EQ(liveness.on_beat(NodeId(2), beat(5) + "more of a later version", at(0)),
+  EXPECT_EQ(liveness.on_heartbeat(NodeId(2), beat(5) + "more of a later version", at(0)),
             LivenessChange::kReturned);
 }
 
@@ -203,17 +204,17 @@ TEST(Liveness, a_peer_keeps_the_format_level_that_it_reported_last) {
   const NodeId peer(2);
   Liveness liveness(Duration::millis(100), 1, 5);
   EXPECT_EQ(liveness.level_of(peer), 0);
-  EXPECT_EQ(liveness.on_beat(peer, beat(7, 3), at(0)), LivenessChange::kReturned);
+  EXPECT_EQ(liveness.on_heartbeat(peer, beat(7, 3), at(0)), LivenessChange::kReturned);
   EXPECT_EQ(liveness.take_lost(at(500)).size(), 1u);
   EXPECT_EQ(liveness.level_of(peer), 3);
-  EXPECT_EQ(liveness.on_beat(peer, beat(8, 2), at(600)), LivenessChange::kRestarted);
+  EXPECT_EQ(liveness.on_heartbeat(peer, beat(8, 2), at(600)), LivenessChange::kRestarted);
   EXPECT_EQ(liveness.level_of(peer), 2) << "it was started with an older release";
 }
 
 TEST(Liveness, a_forgotten_peer_is_not_reported_as_lost) {
   Liveness liveness(Duration::millis(100), 1, 0);
-  EXPECT_EQ(liveness.on_beat(NodeId(2), beat(5), at(0)), LivenessChange::kReturned);
-  EXPECT_EQ(liveness.on_beat(NodeId(3), beat(5), at(0)), LivenessChange::kReturned);
+  EXPECT_EQ(liveness.on_heartbeat(NodeId(2), beat(5), at(0)), LivenessChange::kReturned);
+  EXPECT_EQ(liveness.on_heartbeat(NodeId(3), beat(5), at(0)), LivenessChange::kReturned);
   liveness.forget(NodeId(2));
   EXPECT_EQ(liveness.take_lost(at(1000)), (std::vector<NodeId>{NodeId(3)}));
 }

@@ -9,13 +9,13 @@
 
 namespace quorate::rpc {
 
-void Liveness::write_beat(std::string& out) const {
+void Liveness::write_heartbeat(std::string& out) const {
   Writer writer(out);
   writer.u64(incarnation_);
   writer.u8(level_);
 }
 
-LivenessChange Liveness::on_beat(NodeId from, std::string_view bytes, Instant now) {
+LivenessChange Liveness::on_heartbeat(NodeId from, std::string_view bytes, Instant now) {
   Reader in(bytes);
   const uint64_t incarnation = in.u64();
   const uint8_t level = in.u8();
@@ -99,7 +99,7 @@ void RoundTripTimes::write(NodeId peer, const PeerSettings& own, Instant now,
   writer.u64(known == peers_.end() ? 0 : known->second.sent);
   write_span(known == peers_.end() ? Duration() : now - known->second.heard, writer);
   write_span(own.pause, writer);
-  write_span(own.loyalty, writer);
+  write_span(own.leader_stickiness, writer);
 }
 
 RoundTripTimes::UpdateResult RoundTripTimes::on_item(NodeId from, std::string_view bytes,
@@ -108,15 +108,16 @@ RoundTripTimes::UpdateResult RoundTripTimes::on_item(NodeId from, std::string_vi
   const uint64_t sent = reader.u64();
   const uint64_t echoed = reader.u64();
   const Duration held = read_span(reader);
-  const PeerSettings habits{read_span(reader), read_span(reader)};
+  const PeerSettings peer_settings{read_span(reader), read_span(reader)};
   if (!reader.ok() || (peers_.size() >= limits::kPeersMax && !peers_.contains(from))) {
     return UpdateResult::kMalformed;
   }
   Peer& peer = peers_[from];
-  bool has_changed = peer.habits.pause != habits.pause || peer.habits.loyalty != habits.loyalty;
+  bool has_changed = peer.peer_settings.pause != peer_settings.pause ||
+                     peer.peer_settings.leader_stickiness != peer_settings.leader_stickiness;
   peer.sent = sent;
   peer.heard = now;
-  peer.habits = habits;
+  peer.peer_settings = peer_settings;
   // The peer echoes our timestamp and says how long it has held it, which gives a round-trip
   // sample. Ignore implausible samples. After this machine has rebooted, the echoed timestamp may
   // come from its earlier monotonic clock. And if the peer waited a long time before echoing it,
@@ -167,12 +168,12 @@ Duration RoundTripTimes::followed(NodeId peer) const {
   return known->second.followed;
 }
 
-std::optional<RoundTripTimes::PeerSettings> RoundTripTimes::habits(NodeId peer) const {
+std::optional<RoundTripTimes::PeerSettings> RoundTripTimes::peer_settings(NodeId peer) const {
   const auto known = peers_.find(peer);
   if (known == peers_.end()) {
     return std::nullopt;
   }
-  return known->second.habits;
+  return known->second.peer_settings;
 }
 
 }  // namespace quorate::rpc

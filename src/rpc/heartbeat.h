@@ -34,14 +34,14 @@ enum class LivenessChange : uint8_t {
 
 class Liveness {
  public:
-  static constexpr size_t kBeatBytes = sizeof(uint64_t) + sizeof(uint8_t);
+  static constexpr size_t kHeartbeatBytes = sizeof(uint64_t) + sizeof(uint8_t);
 
   // A peer is lost when no heartbeat comes from it for `timeout`.
   Liveness(Duration timeout, uint64_t incarnation, uint8_t level)
       : timeout_(timeout), incarnation_(incarnation), level_(level) {}
 
-  void write_beat(std::string& out) const;
-  [[nodiscard]] LivenessChange on_beat(NodeId from, std::string_view bytes, Instant now);
+  void write_heartbeat(std::string& out) const;
+  [[nodiscard]] LivenessChange on_heartbeat(NodeId from, std::string_view bytes, Instant now);
   // Sets the peer's timeout to `silence`, if that is longer than the default. It is used for a peer
   // that is far away or sends its heartbeats rarely.
   void allow(NodeId peer, Duration silence);
@@ -77,7 +77,7 @@ class Liveness {
 // Node A sends its current time as `sent`. In its next item, node B returns that time as `echoed`,
 // and sets `held` to the time since A's item arrived. The round trip is `now - echoed - held` on
 // A's clock, so the clocks need not be synchronized. The minimum of the last few seconds is used,
-// so that a busy or suspended peer does not look distant. For `pause` and `loyalty`, see
+// so that a busy or suspended peer does not look distant. For `pause` and `leader_stickiness`, see
 // PeerSettings.
 //
 // The class does no I/O and reads no clock: the caller passes the time.
@@ -90,13 +90,13 @@ class RoundTripTimes {
 
   // Settings that a node reports to its peers.
   struct PeerSettings {
-    Duration pause;    // its heartbeat interval for this peer
-    Duration loyalty;  // how long it refuses votes after hearing from a leader
+    Duration pause;              // its heartbeat interval for this peer
+    Duration leader_stickiness;  // how long it refuses votes after hearing from a leader
   };
   enum class UpdateResult : uint8_t { kNone, kChanged, kMalformed };
 
   void write(NodeId peer, const PeerSettings& own, Instant now, std::string& out) const;
-  // Returns kChanged if followed() or habits() of the peer has changed.
+  // Returns kChanged if followed() or peer_settings() of the peer has changed.
   [[nodiscard]] UpdateResult on_item(NodeId peer, std::string_view bytes, Instant now);
   void forget(NodeId peer) { peers_.erase(peer); }
 
@@ -107,7 +107,7 @@ class RoundTripTimes {
   // within a data center, count as zero.
   [[nodiscard]] Duration followed(NodeId peer) const;
   [[nodiscard]] Duration farthest() const { return farthest_; }
-  [[nodiscard]] std::optional<PeerSettings> habits(NodeId peer) const;
+  [[nodiscard]] std::optional<PeerSettings> peer_settings(NodeId peer) const;
 
  private:
   static constexpr Duration kNoSample = Duration::nanos(INT64_MAX);
@@ -115,7 +115,7 @@ class RoundTripTimes {
   struct Peer {
     uint64_t sent = 0;  // the peer's newest timestamp, on its own clock
     Instant heard;
-    PeerSettings habits;
+    PeerSettings peer_settings;
     Duration least = kNoSample;  // the smallest sample since `period_began`
     Duration least_before = kNoSample;
     Instant period_began;

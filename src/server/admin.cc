@@ -196,22 +196,22 @@ Result<http::PlannedMoves> changed_of(const meta::Answer& answer) {
 
 }  // namespace
 
-NodeAdmin::NodeAdmin(const Dependencies& parts)
-    : parts_(parts),
-      begun_(parts.clock.now()),
-      certificate_end_(end_of_certificate(parts.config.tls_certificate)),
-      catch_up_(parts.node) {}
+NodeAdmin::NodeAdmin(const Dependencies& deps)
+    : deps_(deps),
+      begun_(deps.clock.now()),
+      certificate_end_(end_of_certificate(deps.config.tls_certificate)),
+      catch_up_(deps.node) {}
 
 void NodeAdmin::note_certificate() {
-  certificate_end_ = end_of_certificate(parts_.config.tls_certificate);
+  certificate_end_ = end_of_certificate(deps_.config.tls_certificate);
 }
 
 // The time of the backup is only kept in memory, so a restart loses it. The alert for old backups
 // therefore takes the maximum of this metric over the last days.
 void NodeAdmin::note_backup() {
-  set_gauge(parts_.metrics, "quorate_backup_completed_seconds",
+  set_gauge(deps_.metrics, "quorate_backup_completed_seconds",
             "When the last backup through this node was completed, in seconds since 1970.",
-            static_cast<uint64_t>(parts_.clock.wall().millis() / 1'000));
+            static_cast<uint64_t>(deps_.clock.wall().millis() / 1'000));
 }
 
 std::string NodeAdmin::identity() const {
@@ -224,7 +224,7 @@ std::string NodeAdmin::identity() const {
 }
 
 NodeId NodeAdmin::leader_of(GroupId group) const {
-  const node::Group* here = parts_.node.group(group);
+  const node::Group* here = deps_.node.group(group);
   if (here != nullptr) {
     return here->raft().leader();
   }
@@ -249,7 +249,7 @@ std::string NodeAdmin::leader_http(GroupId group) {
 void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
   const meta::ClusterMap* known = map();
   if (known == nullptr) {  // not bootstrapped yet: list the configured nodes
-    for (const ClusterNode& node : parts_.config.cluster_nodes) {
+    for (const ClusterNode& node : deps_.config.cluster_nodes) {
       http::NodeStatus row;
       row.id = NodeId(node.id);
       row.state = "unknown";
@@ -273,8 +273,8 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
     }
   }
   for (http::NodeStatus& node : status.nodes) {
-    node.round_trip = parts_.node.peers().distances().measured(node.id);
-    node.alive = node.id == parts_.node.id() || parts_.node.peers().is_alive(node.id);
+    node.round_trip = deps_.node.peers().distances().measured(node.id);
+    node.alive = node.id == deps_.node.id() || deps_.node.peers().is_alive(node.id);
     if (node.alive) {
       const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(node.id);
       if (node.id == status.node) {
@@ -284,7 +284,7 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
       } else {
         node.version = "";
       }
-      node.level = parts_.node.peers().level_of(node.id);
+      node.level = deps_.node.peers().level_of(node.id);
     }
     for (const http::GroupStatus& group : status.groups) {
       const auto holds = [&node](const std::vector<NodeId>& members) {
@@ -302,7 +302,7 @@ void NodeAdmin::list_nodes(http::ClusterStatus& status) const {
 
 void NodeAdmin::list_groups(http::ClusterStatus& status) const {
   const meta::ClusterMap* known = map();
-  for (uint32_t id = 0; id <= parts_.node.groups(); ++id) {
+  for (uint32_t id = 0; id <= deps_.node.groups(); ++id) {
     http::GroupStatus row;
     row.id = GroupId(id);
     if (const meta::Group* entry = known == nullptr ? nullptr : known->group(row.id)) {
@@ -313,12 +313,12 @@ void NodeAdmin::list_groups(http::ClusterStatus& status) const {
       row.voters = entry->reported.members.voters;
       row.learners = entry->reported.members.learners;
     }
-    if (const node::Group* here = parts_.node.group(row.id)) {
-      add_replica(*here, parts_.node.id(), row);
+    if (const node::Group* here = deps_.node.group(row.id)) {
+      add_replica(*here, deps_.node.id(), row);
     }
     // An idle group sends no Raft heartbeats, so it does not notice that its leader or its majority
     // has failed. Use the heartbeats between nodes instead, and show no leader in those cases.
-    const auto answers = [this](NodeId node) { return parts_.node.peers().is_alive(node); };
+    const auto answers = [this](NodeId node) { return deps_.node.peers().is_alive(node); };
     const auto alive =
         static_cast<size_t>(std::count_if(row.voters.begin(), row.voters.end(), answers));
     if (!row.leader.none() && (!answers(row.leader) || 2 * alive <= row.voters.size())) {
@@ -332,7 +332,7 @@ void NodeAdmin::list_groups(http::ClusterStatus& status) const {
 // that leader. The node calls status() once a second for its own log, so the result is accurate to
 // a second even if no client asks.
 void NodeAdmin::update_leader_uptimes(http::ClusterStatus& status) {
-  const Instant now = parts_.clock.now();
+  const Instant now = deps_.clock.now();
   for (http::GroupStatus& group : status.groups) {
     if (group.leader.none()) {
       continue;
@@ -347,20 +347,20 @@ void NodeAdmin::update_leader_uptimes(http::ClusterStatus& status) {
 
 http::ClusterStatus NodeAdmin::status() {
   http::ClusterStatus status;
-  status.node = parts_.node.id();
+  status.node = deps_.node.id();
   status.version = kVersion;
   status.identity = identity();
-  status.cluster_id = parts_.node.identity().cluster_id;
+  status.cluster_id = deps_.node.identity().cluster_id;
   const meta::ClusterMap* known = map();
   status.generation = known == nullptr ? 0 : known->generation;
-  status.partitions = parts_.node.identity().partitions;
+  status.partitions = deps_.node.identity().partitions;
   status.replication =
-      known == nullptr ? parts_.config.cluster_replication : known->settings.replication;
+      known == nullptr ? deps_.config.cluster_replication : known->settings.replication;
   status.meta_leader = leader_of(meta::kMetaGroup);
-  status.uptime = parts_.clock.now() - begun_;
+  status.uptime = deps_.clock.now() - begun_;
   status.ready = ready(status.ready_why);
-  status.start_damages = parts_.node.counters().start_damages;
-  status.active_level = parts_.node.active_level();
+  status.start_damages = deps_.node.counters().start_damages;
+  status.active_level = deps_.node.active_level();
   list_groups(status);
   update_leader_uptimes(status);
   list_nodes(status);
@@ -370,7 +370,7 @@ http::ClusterStatus NodeAdmin::status() {
     add_warnings(*known, status);
   }
   add_overload_warnings(status);
-  parts_.backups.add_warnings(status.warnings);
+  deps_.backups.add_warnings(status.warnings);
   return status;
 }
 
@@ -389,23 +389,23 @@ void NodeAdmin::confirm_status(UniqueFunction<void(const http::ClusterStatus&)> 
     }
   };
   const auto all = std::make_shared<StatusConfirmation>(
-      StatusConfirmation{status(), std::move(done), find_badly_connected(parts_.node)});
+      StatusConfirmation{status(), std::move(done), find_badly_connected(deps_.node)});
   for (http::NodeStatus& node : all->status.nodes) {
-    if (!node.ready || node.id == parts_.node.id()) {
+    if (!node.ready || node.id == deps_.node.id()) {
       continue;
     }
     ++all->awaited;
     // view_->of() returns the peer's latest status report. It is not null here, because a peer
     // without a report never counts as ready.
     const SampleRequest without_events{view_->of(node.id)->started, UINT64_MAX};
-    parts_.node.requests().ask(node.id, encode(without_events),
-                               kConfirmTimeout + node.round_trip.value_or(Duration()),
-                               [all, &node](const Status&, std::string_view bytes) {
-                                 const Result<NodeSample> sample = decode_sample(bytes);
-                                 node.ready_why = sample.ok() ? sample->unready : kNoResponse;
-                                 node.ready = node.ready_why.empty();
-                                 all->count_down();
-                               });
+    deps_.node.requests().ask(node.id, encode(without_events),
+                              kConfirmTimeout + node.round_trip.value_or(Duration()),
+                              [all, &node](const Status&, std::string_view bytes) {
+                                const Result<NodeSample> sample = decode_sample(bytes);
+                                node.ready_why = sample.ok() ? sample->unready : kNoResponse;
+                                node.ready = node.ready_why.empty();
+                                all->count_down();
+                              });
   }
   all->count_down();
 }
@@ -413,7 +413,7 @@ void NodeAdmin::confirm_status(UniqueFunction<void(const http::ClusterStatus&)> 
 // Every node reports its own warnings: only a leader knows why its writes wait, and only the node
 // to which a client is connected can name the client of a long command.
 void NodeAdmin::add_overload_warnings(http::ClusterStatus& status) const {
-  std::ranges::move(overload_warnings(parts_.node, parts_.long_commands),
+  std::ranges::move(overload_warnings(deps_.node, deps_.long_commands),
                     std::back_inserter(status.warnings));
   for (const http::NodeStatus& node : status.nodes) {
     const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(node.id);
@@ -424,12 +424,12 @@ void NodeAdmin::add_overload_warnings(http::ClusterStatus& status) const {
 }
 
 void NodeAdmin::add_warnings(const meta::ClusterMap& known, http::ClusterStatus& status) const {
-  for (const QuorumRisk& hazard : find_hazards(status)) {
-    status.warnings.push_back(hazard.sentence());
+  for (const QuorumRisk& risk : find_hazards(status)) {
+    status.warnings.push_back(risk.sentence());
   }
   for (const meta::Node& node : known.nodes) {
     if (!node.dead || node.state != meta::NodeState::kActive ||
-        parts_.config.cluster_replace_after == Duration()) {
+        deps_.config.cluster_replace_after == Duration()) {
       continue;
     }
     if (const Status may = meta::may_evict(known, node.id); !may.ok()) {
@@ -438,7 +438,7 @@ void NodeAdmin::add_warnings(const meta::ClusterMap& known, http::ClusterStatus&
     }
   }
   for (const meta::Node& node : known.nodes) {
-    const auto& report = parts_.node.peers().report_of(node.id);
+    const auto& report = deps_.node.peers().report_of(node.id);
     if (report.memory.short_services != 0 && !node.dead) {
       status.warnings.push_back("Node " + std::to_string(node.id.value()) +
                                 " is at its memory limit, so writes that add data are refused.");
@@ -448,13 +448,13 @@ void NodeAdmin::add_warnings(const meta::ClusterMap& known, http::ClusterStatus&
                                 " is nearly full, so writes that add data are refused there.");
     }
   }
-  for (const NodeId id : find_badly_connected(parts_.node)) {
+  for (const NodeId id : find_badly_connected(deps_.node)) {
     status.warnings.push_back("Node " + std::to_string(id.value()) +
                               " cannot reach all running nodes. Check the network between them.");
   }
   if (is_lease_short()) {
     status.warnings.push_back(
-        "The lease of " + std::to_string(parts_.config.lease.millis()) +
+        "The lease of " + std::to_string(deps_.config.lease.millis()) +
         " ms is too short for the distance between the nodes, so reads are slow and caches have "
         "no hits. Set consensus.preset to continent or global.");
   }
@@ -464,8 +464,8 @@ void NodeAdmin::add_warnings(const meta::ClusterMap& known, http::ClusterStatus&
 // the moment a heartbeat is sent, so it must cover one round trip (with a margin of 20 %) plus the
 // interval until the next heartbeat.
 bool NodeAdmin::is_lease_short() const {
-  const Config& config = parts_.config;
-  const Duration distance = parts_.node.round_trip();
+  const Config& config = deps_.config;
+  const Duration distance = deps_.node.round_trip();
   return config.lease_reads && distance > Duration() &&
          config.lease < distance * 6 / 5 + config.heartbeat_interval;
 }
@@ -474,7 +474,7 @@ bool NodeAdmin::all_ready(std::string& why) {
   if (!ready(why)) {
     return false;
   }
-  for (const NodeId sibling : siblings_of(parts_.config, map())) {
+  for (const NodeId sibling : siblings_of(deps_.config, map())) {
     const meta::Node* const known = map()->node(sibling);
     if (known == nullptr || known->state != meta::NodeState::kRemoved) {
       why = unready(sibling, Instant());
@@ -489,7 +489,7 @@ bool NodeAdmin::all_ready(std::string& why) {
 
 std::string NodeAdmin::unready(NodeId peer, Instant since) const {
   const NodeSample* const said = view_ == nullptr ? nullptr : view_->of(peer, since);
-  if (!parts_.node.peers().is_alive(peer)) {
+  if (!deps_.node.peers().is_alive(peer)) {
     return kNoResponse;
   }
   if (said == nullptr) {
@@ -501,9 +501,9 @@ std::string NodeAdmin::unready(NodeId peer, Instant since) const {
 void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
   // A new connection between nodes may mean that a peer has restarted and lost data. So readiness
   // reports that arrived before the newest connection are ignored.
-  if (const uint64_t links = parts_.net.counters().links_up; links != links_seen_) {
+  if (const uint64_t links = deps_.net.counters().links_up; links != links_seen_) {
     links_seen_ = links;
-    links_changed_at_ = parts_.clock.now();
+    links_changed_at_ = deps_.clock.now();
   }
   for (http::NodeStatus& node : status.nodes) {
     if (node.id == status.node) {
@@ -513,7 +513,7 @@ void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
     }
     node.ready = node.ready_why.empty();
   }
-  find_must_run(status, find_badly_connected(parts_.node));
+  find_must_run(status, find_badly_connected(deps_.node));
 }
 
 // Returns true if this node must become unready when `group` has no leader. That applies if the
@@ -523,31 +523,31 @@ void NodeAdmin::judge_nodes(http::ClusterStatus& status) {
 bool NodeAdmin::is_member(const meta::ClusterMap& known, GroupId group) const {
   const meta::Group* entry = known.group(group);
   return entry == nullptr || group == meta::kMetaGroup || entry->reported.term.none() ||
-         meta::names(entry->reported.members, parts_.node.id());
+         meta::names(entry->reported.members, deps_.node.id());
 }
 
 bool NodeAdmin::ready(std::string& why) {
   why.clear();
-  if (!parts_.node.failure().ok()) {
-    why = "the log failed: " + parts_.node.failure().message();
+  if (!deps_.node.failure().ok()) {
+    why = "the log failed: " + deps_.node.failure().message();
     return false;
   }
   if (stopping_) {
     why = "the node is stopping";
     return false;
   }
-  if (const Duration age = parts_.node.flush_age(); age >= kDiskHangs) {
-    why = parts_.node.storage().is_flush_postponed()
+  if (const Duration age = deps_.node.flush_age(); age >= kDiskHangs) {
+    why = deps_.node.storage().is_flush_postponed()
               ? "the log has been waiting for a free file descriptor"
-              : "the disk of " + parts_.config.data + " has not completed a write";
+              : "the disk of " + deps_.config.data + " has not completed a write";
     why += " for " + std::to_string(age.millis() / 1'000) + " s";
     return false;
   }
-  if (parts_.placement.removed()) {
+  if (deps_.placement.removed()) {
     why = "this node was removed from the cluster";
     return false;
   }
-  if (const std::vector<GroupId> replaced = parts_.node.replicas().replaced(); !replaced.empty()) {
+  if (const std::vector<GroupId> replaced = deps_.node.replicas().replaced(); !replaced.empty()) {
     why = "acknowledged writes were lost in group ";
     const char* before = "";
     for (const GroupId group : replaced) {
@@ -559,17 +559,16 @@ bool NodeAdmin::ready(std::string& why) {
         "leader's";
     return false;
   }
-  if (!parts_.node.replicas().halted().empty()) {
-    const auto& [group, reason] = *parts_.node.replicas().halted().begin();
-    const bool has_crashed =
-        parts_.node.group(group)->crash_guard().halted_at() != Instant::never();
+  if (!deps_.node.replicas().halted().empty()) {
+    const auto& [group, reason] = *deps_.node.replicas().halted().begin();
+    const bool has_crashed = deps_.node.group(group)->crash_guard().halted_at() != Instant::never();
     why = "group " + std::to_string(group.value()) + " is halted on this node: " + reason +
           (has_crashed ? "; see 'A group is halted' in docs/operations/failures.md"
                        : "; start the node with the release that the other nodes run");
     return false;
   }
-  const std::string timeout = request_timeout_reason(parts_.node, parts_.clock.now());
-  if (const Duration age = parts_.long_commands.age_max(); age >= kBlockedMax) {
+  const std::string timeout = request_timeout_reason(deps_.node, deps_.clock.now());
+  if (const Duration age = deps_.long_commands.age_max(); age >= kBlockedMax) {
     why =
         "a command has been blocking its group for " + std::to_string(age.millis() / 1'000) + " s";
     if (!timeout.empty()) {
@@ -583,8 +582,8 @@ bool NodeAdmin::ready(std::string& why) {
   }
   // A duplicate node number is the likely cause of any problem that serves() found. So if another
   // process uses this node's number, report the duplicate as the reason.
-  if (const std::string other = parts_.net.other_process(); !other.empty()) {
-    why = "node " + std::to_string(parts_.config.node) +
+  if (const std::string other = deps_.net.other_process(); !other.empty()) {
+    why = "node " + std::to_string(deps_.config.node) +
           " is already running as another process at " + other +
           "; stop one of the two, or give it another node number";
   }
@@ -594,36 +593,37 @@ bool NodeAdmin::ready(std::string& why) {
 bool NodeAdmin::serves(std::string& why) {
   const meta::ClusterMap* known = map();
   if (known == nullptr) {  // without the map, requests that name an object fail
-    const node::Group* const catalogue = parts_.node.group(meta::kMetaGroup);
+    const node::Group* const catalogue = deps_.node.group(meta::kMetaGroup);
     const bool is_joining =
-        !parts_.config.cluster_join.empty() && parts_.clock.now() - begun_ < kJoinGrace;
+        !deps_.config.cluster_join.empty() && deps_.clock.now() - begun_ < kJoinGrace;
     if (catalogue != nullptr && catalogue->raft().suspect() && !is_joining) {
       why =
           "the data directory of this node is new, but the cluster already exists: the node waits "
           "for a majority of the nodes that still have their data. Do not delete their directories";
       return false;
     }
-    why = parts_.node.founding().awaited().empty() ? "this node has not loaded the cluster map yet"
-                                                   : "the cluster has not been created yet";
+    why = deps_.node.bootstrapper().awaited().empty()
+              ? "this node has not loaded the cluster map yet"
+              : "the cluster has not been created yet";
     const char* before = "; it still waits for node ";
-    for (const NodeId silent : parts_.node.founding().awaited()) {
+    for (const NodeId silent : deps_.node.bootstrapper().awaited()) {
       why += std::exchange(before, ", ") + std::to_string(silent.value());
     }
     return false;
   }
-  if (parts_.node.group_ids().empty()) {
+  if (deps_.node.group_ids().empty()) {
     why = "this node has no replica yet";
     return false;
   }
   // During an election or a leadership transfer a group briefly has no leader, and requests wait.
   // The node should stay ready meanwhile. So a missing leader counts only after a grace period, or
   // if the replica has never known a leader.
-  const Instant now = parts_.clock.now();
-  const Duration grace = kLeaderlessGrace + parts_.node.round_trip() * 8;
-  for (const auto& [id, since] : parts_.node.replicas().leaderless()) {
+  const Instant now = deps_.clock.now();
+  const Duration grace = kLeaderlessGrace + deps_.node.round_trip() * 8;
+  for (const auto& [id, since] : deps_.node.replicas().leaderless()) {
     if ((since == Instant() || now - since > grace) && is_member(*known, id)) {
       why = "group " + std::to_string(id.value()) + " has no leader";
-      if (parts_.node.group(id) != nullptr && parts_.node.group(id)->raft().suspect()) {
+      if (deps_.node.group(id) != nullptr && deps_.node.group(id)->raft().suspect()) {
         why +=
             ", and this node has lost its data of that group. Do not delete the directories of "
             "other nodes";
@@ -632,7 +632,7 @@ bool NodeAdmin::serves(std::string& why) {
       return false;
     }
   }
-  if (parts_.node.requests().refuses_clients()) {
+  if (deps_.node.requests().refuses_clients()) {
     why = node::Requests::kRightsUnconfirmed;
     return false;
   }
@@ -644,17 +644,17 @@ bool NodeAdmin::serves(std::string& why) {
 // would lose their majority. A node that has lost data does not even vote until a leader has sent
 // the data again.
 bool NodeAdmin::is_level(const meta::ClusterMap& known, std::string& why) {
-  const Instant now = parts_.clock.now();
+  const Instant now = deps_.clock.now();
   if (!std::exchange(has_served_, true)) {
-    catch_up_.doubt(parts_.node.group_ids(), now);
+    catch_up_.doubt(deps_.node.group_ids(), now);
   }
   size_t lacking = 0;
   // Count the replicas that are missing here or have lost data. This check stops for good once the
   // count is zero. From then on, a replica is missing only while rebalancing moves it here. That is
   // safe, because its group keeps all its voters on other nodes during the move.
   for (uint32_t number = 0; !is_rebuilt_ && number < known.groups.size(); ++number) {
-    const node::Group* const here = parts_.node.group(GroupId(number));
-    const bool is_named = meta::names(known.groups[number].reported.members, parts_.node.id());
+    const node::Group* const here = deps_.node.group(GroupId(number));
+    const bool is_named = meta::names(known.groups[number].reported.members, deps_.node.id());
     if (here == nullptr ? is_named : here->raft().suspect()) {
       ++lacking;
     }
@@ -664,12 +664,12 @@ bool NodeAdmin::is_level(const meta::ClusterMap& known, std::string& why) {
   if (lacking == 0) {
     return true;
   }
-  if (const uint64_t entries = entries_to_apply(parts_.node); is_rebuilt_ && entries != 0) {
+  if (const uint64_t entries = entries_to_apply(deps_.node); is_rebuilt_ && entries != 0) {
     why = "this node is still replaying its log (entries left: " + std::to_string(entries) + ")";
   } else {
     why = "this node is still receiving the data of " + std::to_string(lacking) + " of its " +
-          std::to_string(std::max(lacking, parts_.node.group_ids().size())) + " groups (" +
-          std::to_string(parts_.net.counters().bytes_received >> 20) +
+          std::to_string(std::max(lacking, deps_.node.group_ids().size())) + " groups (" +
+          std::to_string(deps_.net.counters().bytes_received >> 20) +
           " MiB received since startup); do not stop another node";
   }
   return false;
@@ -678,7 +678,7 @@ bool NodeAdmin::is_level(const meta::ClusterMap& known, std::string& why) {
 // ---- administrative commands -------------------------------------------------------------------
 
 void NodeAdmin::command(const meta::Command& command, Done done) {
-  parts_.placement.propose(
+  deps_.placement.propose(
       command, [done = std::move(done)](meta::Answer answer) mutable { done(changed_of(answer)); });
 }
 
@@ -703,8 +703,8 @@ void NodeAdmin::replace_node(NodeId source, NodeId target, Done done) {
 }
 
 void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
-  node::Group* here = parts_.node.group(group);
-  if (group.value() > parts_.node.groups()) {
+  node::Group* here = deps_.node.group(group);
+  if (group.value() > deps_.node.groups()) {
     done(Status(Code::kNotFound, "there is no group " + std::to_string(group.value())));
     return;
   }
@@ -714,7 +714,7 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
       done(Status(Code::kUnavailable, "the group has no leader now"));
       return;
     }
-    parts_.node.requests().ask(
+    deps_.node.requests().ask(
         leader, encode_transfer(group, target), kTransferTimeout,
         [target, done = std::move(done)](const Status& asked, std::string_view answer) mutable {
           const Status status = asked.ok() ? read_transferred(answer) : asked;
@@ -737,7 +737,7 @@ void NodeAdmin::transfer_leadership(GroupId group, NodeId target, Done done) {
 void NodeAdmin::rebalance(Done done) { command(meta::Rebalance(), std::move(done)); }
 
 void NodeAdmin::finalize_upgrade(Done done) {
-  parts_.placement.finalize_upgrade(
+  deps_.placement.finalize_upgrade(
       [done = std::move(done)](meta::Answer answer) mutable { done(changed_of(answer)); });
 }
 
@@ -784,17 +784,17 @@ void collect_net(const os::Net::Counters& net, Metrics& metrics) {
               net.refused_hello + net.refused_tls);
   set_counter(metrics, "quorate_net_duplicate_ids_refused_total",
               "Connections between nodes refused because two processes use the same node number.",
-              net.refused_twins);
+              net.refused_duplicate_ids);
 }
 
 }  // namespace
 
 void NodeAdmin::collect() {
-  Metrics& metrics = parts_.metrics;
-  const node::Counters& node = parts_.node.counters();
+  Metrics& metrics = deps_.metrics;
+  const node::Counters& node = deps_.node.counters();
   if (certificate_end_.ok()) {
     metrics.gauge("quorate_tls_certificate_days", "Days until the certificate in use expires.")
-        .set(days_until(*certificate_end_, parts_.clock.wall()));
+        .set(days_until(*certificate_end_, deps_.clock.wall()));
   }
   set_counter(metrics, "quorate_node_loop_iterations_total", "Iterations of the node's event loop.",
               node.turns);
@@ -806,7 +806,7 @@ void NodeAdmin::collect() {
   set_counter(metrics, "quorate_node_reads_local_total", "Reads served without asking a quorum.",
               node.reads_local);
   set_counter(metrics, "quorate_node_reads_quorum_total",
-              "Reads that needed a round trip to a quorum.", node.reads_by_round);
+              "Reads that needed a round trip to a quorum.", node.quorum_reads);
   set_counter(metrics, "quorate_node_forwarded_total", "Requests forwarded to another node.",
               node.forwarded);
   set_counter(metrics, "quorate_node_leader_changes_total",
@@ -824,28 +824,28 @@ void NodeAdmin::collect() {
               node.throttled_micros);
   set_counter(metrics, "quorate_node_snapshots_installed_total",
               "Snapshots received and installed.", node.snapshots_installed);
-  collect_write_stalls(parts_.node.write_stalls(), metrics);
+  collect_write_stalls(deps_.node.write_stalls(), metrics);
   collect_damage();
   collect_layout();
-  const wal::Stats wal = parts_.node.storage().wal().stats();
+  const wal::Stats wal = deps_.node.storage().wal().stats();
   set_counter(metrics, "quorate_wal_flushes_total", "Flushes of the write-ahead log.", wal.flushes);
   set_counter(metrics, "quorate_wal_syncs_total", "Syncs of the log.", wal.syncs);
   set_counter(metrics, "quorate_wal_written_bytes_total", "Bytes written to the log.", wal.bytes);
   metrics.histogram("quorate_disk_sync_seconds", "How long the disk took to make writes durable.",
-                    HistogramUnit::kNanos) = parts_.disk.counters().syncs_took;
+                    HistogramUnit::kNanos) = deps_.disk.counters().syncs_took;
   metrics.gauge("quorate_wal_segments", "Segment files of the write-ahead log in use.")
       .set(static_cast<int64_t>(wal.segments));
-  collect_net(parts_.net.counters(), metrics);
-  parts_.services.collect(metrics);
-  collect_cache(parts_.node.cache(), metrics);
+  collect_net(deps_.net.counters(), metrics);
+  deps_.services.collect(metrics);
+  collect_cache(deps_.node.cache(), metrics);
   metrics
       .gauge("quorate_node_clock_behind_ms",
              "How far the system clock is ahead of the cluster's common time, in milliseconds.")
-      .set(parts_.node.clock().behind().millis());
+      .set(deps_.node.clock().behind().millis());
   metrics
       .gauge("quorate_node_clock_skewed",
              "1 while expiry times such as EXAT are refused, because system clocks have jumped.")
-      .set(parts_.node.is_clock_skewed() ? 1 : 0);
+      .set(deps_.node.is_clock_skewed() ? 1 : 0);
   const os::ProcessUsage usage = os::process_usage();
   metrics.gauge("quorate_process_resident_bytes", "Memory in use.")
       .set(static_cast<int64_t>(usage.resident_bytes));
@@ -854,13 +854,13 @@ void NodeAdmin::collect() {
   set_counter(metrics, "quorate_process_cpu_micros_total", "Processor time used, in microseconds.",
               static_cast<uint64_t>((usage.user + usage.system).micros()));
   metrics.gauge("quorate_process_uptime_seconds", "Seconds since the process started.")
-      .set((parts_.clock.now() - begun_).millis() / 1'000);
+      .set((deps_.clock.now() - begun_).millis() / 1'000);
 }
 
 // Collects the metrics for damage caused by disk or memory errors, and for failed background tasks.
 void NodeAdmin::collect_damage() {
-  Metrics& metrics = parts_.metrics;
-  const node::Counters& node = parts_.node.counters();
+  Metrics& metrics = deps_.metrics;
+  const node::Counters& node = deps_.node.counters();
   set_counter(metrics, "quorate_node_corrupt_entries_total", "Damaged log entries that were found.",
               node.holes_found);
   set_counter(metrics, "quorate_node_replicas_diverged_total",
@@ -869,8 +869,8 @@ void NodeAdmin::collect_damage() {
   set_counter(
       metrics, "quorate_node_checksum_mismatches_total",
       "Replicas whose state checksum has diverged from the leader's after matching it earlier.",
-      node.states_unequal);
-  for (const auto& [work, kind] : parts_.node.retries().kinds) {
+      node.checksum_mismatches);
+  for (const auto& [work, kind] : deps_.node.retries().kinds) {
     Counter& counter = metrics.counter("quorate_node_retries_total",
                                        "Failures of background work that will be retried.",
                                        {{"work", std::string(work)}});
@@ -881,36 +881,36 @@ void NodeAdmin::collect_damage() {
 }
 
 void NodeAdmin::collect_layout() {
-  Metrics& metrics = parts_.metrics;
+  Metrics& metrics = deps_.metrics;
   set_counter(metrics, "quorate_node_busy_micros_total",
               "Busy time of the event loop, excluding waits for clients and the disk.",
-              static_cast<uint64_t>(parts_.loop.counters().busy.micros()));
+              static_cast<uint64_t>(deps_.loop.counters().busy.micros()));
   set_gauge(metrics, "quorate_node_format_level", "The newest data format this node supports.",
             state::kFormatLevel);
   set_gauge(metrics, "quorate_cluster_format_level",
             "The active format level. It is lower than quorate_node_format_level until the upgrade "
             "is finalized.",
-            parts_.node.active_level());
+            deps_.node.active_level());
   set_gauge(metrics, "quorate_node_round_trip_ms",
             "Round-trip time to the farthest node; 0 within a data center.",
-            static_cast<uint64_t>(parts_.node.round_trip().millis()));
+            static_cast<uint64_t>(deps_.node.round_trip().millis()));
   set_gauge(metrics, "quorate_node_lease_too_short",
             "1 if the read lease is too short for the round trip to the farthest node.",
             is_lease_short() ? 1 : 0);
   set_counter(metrics, "quorate_net_saved_bytes_total", "Bytes that compression has saved.",
-              parts_.packing.saved_bytes());
+              deps_.packing.saved_bytes());
 }
 
 void NodeAdmin::update_lag() {
   // Group leaders report which replicas of this node lag, but the reports are about a second old.
   // So CatchUpTracker verifies that those replicas still lag before the node becomes unready.
   if (view_ != nullptr) {
-    const std::set<GroupId> behind = view_->behind_of(parts_.node.id());
-    catch_up_.doubt({behind.begin(), behind.end()}, parts_.clock.now() + kBehindGrace);
+    const std::set<GroupId> behind = view_->behind_of(deps_.node.id());
+    catch_up_.doubt({behind.begin(), behind.end()}, deps_.clock.now() + kBehindGrace);
   }
-  lag_.begin(parts_.clock.now());
-  for (const GroupId id : parts_.node.group_ids()) {
-    const node::Group& group = *parts_.node.group(id);
+  lag_.begin(deps_.clock.now());
+  for (const GroupId id : deps_.node.group_ids()) {
+    const node::Group& group = *deps_.node.group(id);
     if (!group.leads()) {
       continue;
     }
@@ -925,8 +925,8 @@ const Metrics& NodeAdmin::metrics() {
   int64_t led = 0;
   int64_t leaderless = 0;
   uint64_t lag = 0;
-  for (const GroupId id : parts_.node.group_ids()) {
-    const node::Group& group = *parts_.node.group(id);
+  for (const GroupId id : deps_.node.group_ids()) {
+    const node::Group& group = *deps_.node.group(id);
     if (group.leads()) {
       ++led;
     }
@@ -938,9 +938,9 @@ const Metrics& NodeAdmin::metrics() {
       lag = std::max(lag, last > peer.match ? last - peer.match : 0);
     }
   }
-  Metrics& metrics = parts_.metrics;
+  Metrics& metrics = deps_.metrics;
   metrics.gauge("quorate_node_groups", "Replicas on this node.")
-      .set(static_cast<int64_t>(parts_.node.group_ids().size()));
+      .set(static_cast<int64_t>(deps_.node.group_ids().size()));
   metrics.gauge("quorate_node_groups_led", "Groups that this node leads.").set(led);
   metrics.gauge("quorate_node_groups_leaderless", "Local replicas without a known leader.")
       .set(leaderless);
@@ -948,7 +948,7 @@ const Metrics& NodeAdmin::metrics() {
       .gauge("quorate_node_groups_halted",
              "Local replicas that are halted because their log crashes the node or was written by "
              "a newer release.")
-      .set(static_cast<int64_t>(parts_.node.replicas().halted().size()));
+      .set(static_cast<int64_t>(deps_.node.replicas().halted().size()));
   metrics
       .gauge("quorate_node_lag_entries_max", "Largest follower lag in groups led here, in entries.")
       .set(static_cast<int64_t>(lag));
@@ -959,14 +959,14 @@ const Metrics& NodeAdmin::metrics() {
   metrics.gauge("quorate_node_ready", "1 if the node is ready (/readyz).").set(ready(why) ? 1 : 0);
   shown_ = Metrics();
   shown_.merge(metrics);
-  parts_.services.collect_objects(shown_);
-  parts_.long_commands.collect(shown_);
-  parts_.backups.collect(shown_);
-  for (const QuorumRisk& hazard : find_hazards(status())) {
+  deps_.services.collect_objects(shown_);
+  deps_.long_commands.collect(shown_);
+  deps_.backups.collect(shown_);
+  for (const QuorumRisk& risk : find_hazards(status())) {
     shown_
         .gauge("quorate_groups_at_risk", "Groups that would stop if this zone or host failed.",
-               {{"zone", hazard.zone}, {"host", hazard.host}})
-        .set(static_cast<int64_t>(hazard.groups.size()));
+               {{"zone", risk.zone}, {"host", risk.host}})
+        .set(static_cast<int64_t>(risk.groups.size()));
   }
   return shown_;
 }
@@ -974,22 +974,22 @@ const Metrics& NodeAdmin::metrics() {
 // Writes the metrics of all server processes of this machine. A process that does not respond is
 // left out, as if Prometheus had failed to scrape it.
 void NodeAdmin::write_all_metrics(UniqueFunction<void(std::string)> done) {
-  std::vector<NodeId> siblings = siblings_of(parts_.config, map());
-  std::erase_if(siblings, [this](NodeId node) { return !parts_.node.peers().is_alive(node); });
-  if (parts_.config.processes == 1) {
+  std::vector<NodeId> siblings = siblings_of(deps_.config, map());
+  std::erase_if(siblings, [this](NodeId node) { return !deps_.node.peers().is_alive(node); });
+  if (deps_.config.processes == 1) {
     return Admin::write_all_metrics(std::move(done));
   }
   struct FanOut {
     std::vector<MetricsOfNode> texts;
     UniqueFunction<void(std::string)> done;
   };
-  const auto all = std::make_shared<FanOut>(FanOut{{{parts_.node.id(), ""}}, std::move(done)});
+  const auto all = std::make_shared<FanOut>(FanOut{{{deps_.node.id(), ""}}, std::move(done)});
   metrics().write(all->texts.front().text);
   if (siblings.empty()) {
     return all->done(join_metrics(all->texts));
   }
   for (const NodeId node : siblings) {
-    parts_.node.requests().ask(
+    deps_.node.requests().ask(
         node, std::string(1, static_cast<char>(kAsksForMetrics)), Duration::seconds(2),
         [all, node, count = siblings.size()](const Status&, std::string_view text) {
           all->texts.push_back({node, std::string(text)});

@@ -80,7 +80,7 @@ class NodeAdmin final : public http::Admin {
     const LongCommands& long_commands;
     const Backups& backups;
   };
-  explicit NodeAdmin(const Dependencies& parts);
+  explicit NodeAdmin(const Dependencies& deps);
 
   [[nodiscard]] http::ClusterStatus status() override;
   void confirm_status(UniqueFunction<void(const http::ClusterStatus&)> done) override;
@@ -135,7 +135,7 @@ class NodeAdmin final : public http::Admin {
   [[nodiscard]] bool is_lease_short() const;
   // Returns the cluster map (nodes, groups and settings). It is null while this node has no replica
   // of the meta group, or while the cluster has not been created.
-  [[nodiscard]] const meta::ClusterMap* map() const { return parts_.placement.map(); }
+  [[nodiscard]] const meta::ClusterMap* map() const { return deps_.placement.map(); }
   [[nodiscard]] NodeId leader_of(GroupId group) const;
   [[nodiscard]] bool is_member(const meta::ClusterMap& known, GroupId group) const;
   void list_nodes(http::ClusterStatus& status) const;
@@ -146,7 +146,7 @@ class NodeAdmin final : public http::Admin {
   void collect_damage();
   void collect_layout();
 
-  Dependencies parts_;
+  Dependencies deps_;
   const Instant begun_;
   // The expiry time of the loaded certificate. The file may have been replaced since.
   Result<Stamp> certificate_end_;

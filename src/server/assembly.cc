@@ -107,7 +107,7 @@ MemoryMonitor::Limits memory_limits(const Config& config) {
 // Before a single node creates a new cluster, it waits this long for peers to connect, in case it
 // belongs to an existing cluster and has lost its data directory. Such peers try to reconnect at
 // least every second, and an attempt may take another second.
-constexpr Duration kLoneFounderListens = Duration::millis(2'500);
+constexpr Duration kLoneBootstrapDelay = Duration::millis(2'500);
 
 std::vector<node::Peer> initial_nodes(const Config& config) {
   std::vector<node::Peer> peers;
@@ -157,7 +157,7 @@ node::Options node_options(const Config& config) {
   // existing cluster that has lost its disk. A node on a loopback address does not wait: it is part
   // of a local experiment, in which all data directories are usually deleted together.
   if (!config.raft_advertise.value_or(config.raft_listen).is_loopback()) {
-    options.lone_founder_listens = kLoneFounderListens;
+    options.lone_bootstrap_delay = kLoneBootstrapDelay;
   }
   options.cluster_id = config.cluster_id;
   options.groups = config.cluster_groups;
@@ -346,7 +346,7 @@ Status NodeRuntime::open_node() {
   memory_ =
       std::make_unique<MemoryMonitor>(MemoryMonitor::Dependencies{*node_, *kv_, metrics_, log_},
                                       memory_limits(config_), options_.owns_process);
-  disk_watch_ =
+  disk_monitor_ =
       std::make_unique<DiskMonitor>(DiskMonitor::Dependencies{config_, *node_, metrics_, log_});
   long_commands_ = std::make_unique<LongCommands>(*node_, log_);
   skip_votes_ = std::make_unique<SkipVotes>(*node_, *disk_);
@@ -405,7 +405,7 @@ Status NodeRuntime::open_access() {
       NodeAccess::Dependencies{node_->clock(), *placement_, *node_, *passwords_, audit_.get()});
   Result<Declarations> declarations = read_declarations(config_);
   RETURN_IF_ERROR(declarations);
-  declarer_ = std::make_unique<Provisioner>(
+  provisioner_ = std::make_unique<Provisioner>(
       Provisioner::Dependencies{*kv_, *keyspaces_, *placement_, *access_, *passwords_, gate_.get(),
                                 log_},
       std::move(*declarations));
@@ -596,16 +596,16 @@ void NodeRuntime::watch() {
       }
     }
   }
-  if (options_.ends_by_itself && !stopping_ && placement_->dismissed()) {
+  if (options_.ends_by_itself && !stopping_ && placement_->may_exit()) {
     note_removal(config_, log_);
     stop(StopScope::kStopToo);
   }
-  if (const uint64_t diverged = node_->counters().replicas_diverged; diverged != diverged_told_) {
-    diverged_told_ = diverged;
+  if (const uint64_t diverged = node_->counters().replicas_diverged; diverged != diverged_logged_) {
+    diverged_logged_ = diverged;
     log_.error("diverged", {{"replicas", diverged}, {"why", why}});
   }
   skip_votes_->poll();
-  chronicle_.observe_halts(node_->replicas().halted());
+  event_logger_.observe_halts(node_->replicas().halted());
   const Instant now = clock_.now();
   if (now >= lag_at_) {
     lag_at_ = now + kLagInterval;
@@ -615,16 +615,16 @@ void NodeRuntime::watch() {
     if (tls_ != nullptr && certificate_watch_.poll(now)) {
       reload_certificates();
     }
-    chronicle_.observe(admin_->status());
-    chronicle_.observe_clock(clock_);
-    chronicle_.observe(node_->counters(), node_->retries(), now);
+    event_logger_.observe(admin_->status());
+    event_logger_.observe_clock(clock_);
+    event_logger_.observe(node_->counters(), node_->retries(), now);
   }
   if (ready) {
-    declarer_->poll(now);
+    provisioner_->poll(now);
   }
   memory_->poll(now);
-  disk_watch_->poll(now);
-  backups_->poll(now, disk_watch_->is_short() ? 0 : config_.backup_log_max / config_.processes);
+  disk_monitor_->poll(now);
+  backups_->poll(now, disk_monitor_->is_short() ? 0 : config_.backup_log_max / config_.processes);
   long_commands_->poll(now, resp_ == nullptr ? nullptr : &resp_->server());
   loop_->start(now + kWatchInterval, [this] { watch(); });
 }
@@ -658,16 +658,16 @@ void NodeRuntime::tell_ready(bool ready, const std::string& why) {
 // means that this node or the other one is misconfigured.
 void NodeRuntime::tell_refusals(Instant now) {
   const os::Net::Counters& net = net_->counters();
-  const uint64_t refused = net.refused_hello + net.refused_tls + net.refused_twins;
-  if (refused == refusals_told_ || now < refusals_at_) {
+  const uint64_t refused = net.refused_hello + net.refused_tls + net.refused_duplicate_ids;
+  if (refused == refusals_logged_ || now < refusals_at_) {
     return;
   }
-  refusals_told_ = refused;
+  refusals_logged_ = refused;
   refusals_at_ = now + kRefusalInterval;
   log_.warning("refused",
                {{"links", refused},
                 {"without_certificate", net.refused_tls},
-                {"of_two_processes", net.refused_twins},
+                {"of_two_processes", net.refused_duplicate_ids},
                 {"what",
                  "the other node belongs to another cluster, speaks another version of the "
                  "protocol, has a wrong or duplicate node id, or lacks the right certificate"}});
@@ -675,10 +675,10 @@ void NodeRuntime::tell_refusals(Instant now) {
 
 void NodeRuntime::tell_lost_writes() {
   const uint64_t lost = node_->cache().store().lost_writes();
-  if (lost != lost_writes_told_) {
+  if (lost != lost_writes_logged_) {
     log_.warning(
         "cache",
-        {{"lost_writes", lost - std::exchange(lost_writes_told_, lost)},
+        {{"lost_writes", lost - std::exchange(lost_writes_logged_, lost)},
          {"what", "write_back values were dropped before they reached the backing store"}});
   }
 }

@@ -163,7 +163,7 @@ class NodeRuntime {
   std::unique_ptr<os::MappedFile> crash_file_;
   std::unique_ptr<node::Node> node_;
   std::unique_ptr<MemoryMonitor> memory_;
-  std::unique_ptr<DiskMonitor> disk_watch_;
+  std::unique_ptr<DiskMonitor> disk_monitor_;
   std::unique_ptr<LongCommands> long_commands_;
   std::unique_ptr<SkipVotes> skip_votes_;
   std::unique_ptr<node::Placement> placement_;
@@ -187,17 +187,17 @@ class NodeRuntime {
   std::unique_ptr<resp::Frontend> resp_;
   uint16_t resp_port_ = 0;
   std::unique_ptr<resp::Frontend> sentinel_;  // null without a Sentinel port
-  std::unique_ptr<Provisioner> declarer_;
-  ClusterEventLogger chronicle_{log_};
+  std::unique_ptr<Provisioner> provisioner_;
+  ClusterEventLogger event_logger_{log_};
   bool ready_ = false;       // the readiness that was last logged
   std::string why_ = "new";  // the reason for being unready; empty if ready
   Instant why_since_;
   bool is_told_ = false;
   Instant lag_at_;  // next update of the replication lag
-  uint64_t refusals_told_ = 0;
-  uint64_t lost_writes_told_ = 0;
-  uint64_t diverged_told_ = 0;  // diverged replicas already logged
-  Instant refusals_at_;         // earliest time to log refused links again
+  uint64_t refusals_logged_ = 0;
+  uint64_t lost_writes_logged_ = 0;
+  uint64_t diverged_logged_ = 0;  // diverged replicas already logged
+  Instant refusals_at_;           // earliest time to log refused links again
   bool stopping_ = false;
   bool hands_over_ = false;
   Instant save_until_;

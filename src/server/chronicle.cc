@@ -86,7 +86,8 @@ void ClusterEventLogger::observe(const node::Counters& counters,
     log_.info("rebuild", {{"replicas", snapshots_installed_ - before},
                           {"what", "the replicas were replaced by snapshots from their leaders"}});
   }
-  if (std::exchange(states_unequal_, counters.states_unequal) != counters.states_unequal) {
+  if (std::exchange(checksum_mismatches_, counters.checksum_mismatches) !=
+      counters.checksum_mismatches) {
     log_.error("diverged", {{"why", "the state of a replica differs from that of its leader"}});
   }
   if (const uint64_t before = std::exchange(slow_disk_transfers_, counters.slow_disk_transfers);

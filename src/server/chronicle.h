@@ -56,7 +56,7 @@ class ClusterEventLogger {
   std::map<std::string, int> warnings_;  // for each warning, the polls in a row that showed it
   std::map<std::string_view, LogThrottle> retries_;
   uint64_t snapshots_installed_ = 0;
-  uint64_t states_unequal_ = 0;
+  uint64_t checksum_mismatches_ = 0;
   uint64_t slow_disk_transfers_ = 0;
   LogThrottle throttled_;  // counts microseconds
   LogThrottle flow_control_;

@@ -648,9 +648,9 @@ std::vector<std::string> host_names(const Config& config) {
 
 std::vector<std::string> doubts_about(const Config& config) {
   std::vector<std::string> doubts;
-  const size_t founded = std::max<size_t>(config.cluster_nodes.size(), 1) * config.processes;
-  if (config.cluster_join.empty() && config.processes > 1 && founded > config.cluster_groups) {
-    doubts.push_back("the cluster has " + std::to_string(founded) + " processes, but only " +
+  const size_t initial_size = std::max<size_t>(config.cluster_nodes.size(), 1) * config.processes;
+  if (config.cluster_join.empty() && config.processes > 1 && initial_size > config.cluster_groups) {
+    doubts.push_back("the cluster has " + std::to_string(initial_size) + " processes, but only " +
                      std::to_string(config.cluster_groups) +
                      " groups to lead: increase cluster.groups before the cluster first starts");
   }

@@ -73,13 +73,14 @@ Status read_keyspace_key(const std::string& key, const std::string& value,
   if (key == "bytes_max") {
     const Result<uint64_t> bytes = parse_size(value);
     RETURN_IF_ERROR(bytes);
-    keyspace.wishes.bytes_max = *bytes;
+    keyspace.requested.bytes_max = *bytes;
     return Status::success();
   }
   std::string digits = value;
   std::erase(digits, '_');
-  const bool is_number = key == "keys_max" ? read_whole(digits, keyspace.wishes.keys_max.emplace())
-                                           : read_whole(digits, keyspace.partitions.emplace());
+  const bool is_number = key == "keys_max"
+                             ? read_whole(digits, keyspace.requested.keys_max.emplace())
+                             : read_whole(digits, keyspace.partitions.emplace());
   if (!is_number) {
     return invalid("must be a whole number");
   }
@@ -174,9 +175,10 @@ Status add_section(const std::string& heading, const SectionKeys& keys, const Co
   return Status::success();
 }
 
-bool has_wishes(const kv::KeyspaceSettings& settings, const kv::Keyspaces::SettingsUpdate& wishes) {
-  return wishes.keys_max.value_or(settings.keys_max) == settings.keys_max &&
-         wishes.bytes_max.value_or(settings.bytes_max) == settings.bytes_max;
+bool matches_update(const kv::KeyspaceSettings& settings,
+                    const kv::Keyspaces::SettingsUpdate& requested) {
+  return requested.keys_max.value_or(settings.keys_max) == settings.keys_max &&
+         requested.bytes_max.value_or(settings.bytes_max) == settings.bytes_max;
 }
 
 }  // namespace
@@ -244,7 +246,7 @@ Result<Declarations> read_declarations(const Config& config) {
 
 void Provisioner::poll(Instant now) {
   if (is_running_ || step_ == all_.keyspaces.size() + all_.users.size() ||
-      (failures_ > 0 && now < begun_ + kDeclareRetryPause) || parts_.placement.state() == nullptr) {
+      (failures_ > 0 && now < begun_ + kDeclareRetryPause) || deps_.placement.state() == nullptr) {
     return;
   }
   is_running_ = true;
@@ -263,16 +265,16 @@ void Provisioner::declare_keyspace(const Declarations::Keyspace& wanted) {
     }
     store_settings(wanted);
   };
-  parts_.keyspaces.find(wanted.name, [this, &wanted, on_stored](const Status& status,
-                                                                const kv::Keyspace& found) {
+  deps_.keyspaces.find(wanted.name, [this, &wanted, on_stored](const Status& status,
+                                                               const kv::Keyspace& found) {
     if (status.code() == Code::kNotFound ||
         found.settings.stage == kv::KeyspaceSettings::LifecycleStage::kDropping) {
-      parts_.keyspaces.create({wanted.name, wanted.partitions.value_or(1), wanted.wishes},
-                              on_stored);
+      deps_.keyspaces.create({wanted.name, wanted.partitions.value_or(1), wanted.requested},
+                             on_stored);
     } else if (status.ok() && wanted.partitions && *wanted.partitions != found.partitions.size()) {
       end_step(invalid("the keyspace already exists with a different number of partitions"));
-    } else if (status.ok() && !has_wishes(found.settings, wanted.wishes)) {
-      parts_.keyspaces.change(wanted.name, wanted.wishes, on_stored);
+    } else if (status.ok() && !matches_update(found.settings, wanted.requested)) {
+      deps_.keyspaces.change(wanted.name, wanted.requested, on_stored);
     } else {
       on_stored(status, found);
     }
@@ -280,7 +282,7 @@ void Provisioner::declare_keyspace(const Declarations::Keyspace& wanted) {
 }
 
 void Provisioner::store_settings(const Declarations::Keyspace& wanted) {
-  parts_.keyspaces.resolve(wanted.name, [this, &wanted](const Status& status, kv::KeyspaceId id) {
+  deps_.keyspaces.resolve(wanted.name, [this, &wanted](const Status& status, kv::KeyspaceId id) {
     if (!status.ok() || wanted.settings.empty()) {
       return end_step(status);
     }
@@ -289,7 +291,7 @@ void Provisioner::store_settings(const Declarations::Keyspace& wanted) {
       const std::string_view words[] = {"_set", name, value};
       redis::append_command(words, commands);
     }
-    const std::vector<GroupId> groups = parts_.kv.groups_of(id, {});
+    const std::vector<GroupId> groups = deps_.kv.groups_of(id, {});
     const auto join = std::make_shared<std::pair<size_t, Status>>(groups.size(), Status());
     const auto on_answer = [this, join](const Result<kv::BatchResult>& ran,
                                         const state::AnswerOrigin&) {
@@ -305,9 +307,9 @@ void Provisioner::store_settings(const Declarations::Keyspace& wanted) {
       }
     };
     for (const GroupId group : groups) {
-      parts_.kv.run(group,
-                    {.kind = kv::RedisBatch::Kind::kAtomic, .keyspace = id, .commands = commands},
-                    {}, on_answer);
+      deps_.kv.run(group,
+                   {.kind = kv::RedisBatch::Kind::kAtomic, .keyspace = id, .commands = commands},
+                   {}, on_answer);
     }
   });
 }
@@ -316,21 +318,21 @@ void Provisioner::store_settings(const Declarations::Keyspace& wanted) {
 // the hash, and every node would have to repeat the slow password check for its open connections.
 void Provisioner::declare_user(const Declarations::User& wanted) {
   const std::optional<meta::Principal> found =
-      parts_.placement.state()->principal(meta::PrincipalKind::kUser, wanted.name);
+      deps_.placement.state()->principal(meta::PrincipalKind::kUser, wanted.name);
   const auto store = [this, &wanted, found](bool has_password) {
     if (has_password && found->grants == wanted.grants) {
       return end_step({});
     }
-    if (const Status status = parts_.gate->may_change(); !status.ok()) {
+    if (const Status status = deps_.gate->may_change(); !status.ok()) {
       return end_step(status);
     }
-    parts_.gate->note("", "", "declare user " + wanted.name, "asked");
-    parts_.access.put_user(wanted.name, has_password ? "" : wanted.password, wanted.grants,
-                           [this](const Status& status) { end_step(status); });
+    deps_.gate->note("", "", "declare user " + wanted.name, "asked");
+    deps_.access.put_user(wanted.name, has_password ? "" : wanted.password, wanted.grants,
+                          [this](const Status& status) { end_step(status); });
   };
   if (!found.has_value()) {
     store(false);
-  } else if (!parts_.passwords.check(wanted.password, found->hash, store)) {
+  } else if (!deps_.passwords.check(wanted.password, found->hash, store)) {
     end_step(Status(Code::kResourceExhausted, "too many passwords are being checked"));
   }
 }
@@ -346,18 +348,17 @@ void Provisioner::end_step(const Status& status) {
   }
   if (status.code() == Code::kInvalidArgument) {
     ++refused_;
-    parts_.log.error("declarations", {{"section", section}, {"refused", status.message()}});
+    deps_.log.error("declarations", {{"section", section}, {"refused", status.message()}});
   } else if (!status.ok()) {
     if (++failures_ % kFailuresPerWarning == 0) {
-      parts_.log.warning("declarations", {{"section", section}, {"retrying", status.message()}});
+      deps_.log.warning("declarations", {{"section", section}, {"retrying", status.message()}});
     }
     return;
   }
   failures_ = 0;
   if (++step_ == keyspaces + all_.users.size()) {
-    parts_.log.info(
-        "declared",
-        {{"keyspaces", keyspaces}, {"users", all_.users.size()}, {"refused", refused_}});
+    deps_.log.info("declared",
+                   {{"keyspaces", keyspaces}, {"users", all_.users.size()}, {"refused", refused_}});
   }
 }
 

@@ -23,7 +23,7 @@ struct Declarations {
   struct Keyspace {
     std::string name;
     std::optional<uint32_t> partitions = {};
-    kv::Keyspaces::SettingsUpdate wishes = {};
+    kv::Keyspaces::SettingsUpdate requested = {};
     // Pairs of a name and a value, as in CONFIG SET.
     std::vector<std::pair<std::string_view, std::string>> settings = {};
   };
@@ -57,8 +57,8 @@ class Provisioner {
     listener::Authenticator* gate;  // null without access control; the file then declares no users
     const Log& log;
   };
-  Provisioner(const Dependencies& parts, Declarations declarations)
-      : parts_(parts), all_(std::move(declarations)) {}
+  Provisioner(const Dependencies& deps, Declarations declarations)
+      : deps_(deps), all_(std::move(declarations)) {}
 
   // Starts the next step if one is due. Call it periodically while the node is ready.
   void poll(Instant now);
@@ -69,7 +69,7 @@ class Provisioner {
   void declare_user(const Declarations::User& wanted);
   void end_step(const Status& status);
 
-  Dependencies parts_;
+  Dependencies deps_;
   const Declarations all_;
   size_t step_ = 0;  // index of the current step: first the keyspaces, then the users
   bool is_running_ = false;

@@ -44,10 +44,10 @@ void DiskMonitor::poll(Instant now) {
   if (now < next_poll_at_) {
     return;
   }
-  const std::vector<GroupId> groups = parts_.node.group_ids();
+  const std::vector<GroupId> groups = deps_.node.group_ids();
   next_poll_at_ = now + std::min(kDiskPollPausePerGroup * static_cast<int64_t>(groups.size()),
                                  Duration::seconds(1));
-  const Result<os::DiskSpace> space = os::disk_space(parts_.config.data);
+  const Result<os::DiskSpace> space = os::disk_space(deps_.config.data);
   if (!space.ok() || space->total_bytes == 0) {  // some file systems do not report their size
     return;
   }
@@ -61,7 +61,7 @@ void DiskMonitor::poll(Instant now) {
     set_shortage(are_peers_short(groups) ? DiskShortage::kAtPeers : DiskShortage::kNone,
                  space->free_bytes, reserve);
   }
-  Metrics& metrics = parts_.metrics;
+  Metrics& metrics = deps_.metrics;
   set_gauge(metrics, "quorate_disk_free_bytes",
             "Free space of the file system with the data directory.", space->free_bytes);
   set_gauge(metrics, "quorate_disk_bytes", "Size of the data directory's file system.",
@@ -76,26 +76,26 @@ void DiskMonitor::poll(Instant now) {
 // one. (3) A second copy of the data that is not in any snapshot yet must fit, because no segment
 // is freed until all groups have written their snapshots.
 uint64_t DiskMonitor::reserve_bytes(const std::vector<GroupId>& groups, uint64_t disk_bytes) const {
-  std::map<GroupId, uint64_t> saved = snapshot_sizes(parts_.node);
+  std::map<GroupId, uint64_t> saved = snapshot_sizes(deps_.node);
   uint64_t largest = 0;
   uint64_t growth = 0;
   for (const GroupId id : groups) {
     const uint64_t bytes =
-        std::max<uint64_t>(saved[id], parts_.node.group(id)->machine().memory_bytes());
+        std::max<uint64_t>(saved[id], deps_.node.group(id)->machine().memory_bytes());
     largest = std::max(largest, bytes);
-    growth += std::min(bytes - saved[id], parts_.node.storage().retention().live_bytes_of(id));
+    growth += std::min(bytes - saved[id], deps_.node.storage().retention().live_bytes_of(id));
   }
-  const uint64_t log = 2 * parts_.config.segment_bytes + kWritesInFlightBytes;
+  const uint64_t log = 2 * deps_.config.segment_bytes + kWritesInFlightBytes;
   return std::min(log, disk_bytes / kLogReserveParts) + largest + growth;
 }
 
 bool DiskMonitor::are_peers_short(const std::vector<GroupId>& groups) const {
-  const node::Peers& peers = parts_.node.peers();
+  const node::Peers& peers = deps_.node.peers();
   const auto is_short = [&](NodeId node) {
-    return node != parts_.node.id() && peers.report_of(node).is_short_of_disk;
+    return node != deps_.node.id() && peers.report_of(node).is_short_of_disk;
   };
   return std::ranges::any_of(peers.all(), is_short) && std::ranges::any_of(groups, [&](GroupId id) {
-           const std::vector<NodeId>& voters = parts_.node.group(id)->raft().config().voters;
+           const std::vector<NodeId>& voters = deps_.node.group(id)->raft().config().voters;
            const auto count = static_cast<size_t>(std::ranges::count_if(voters, is_short));
            return count != 0 && 2 * count >= voters.size();
          });
@@ -110,32 +110,32 @@ void DiskMonitor::set_shortage(DiskShortage shortage, uint64_t free_bytes, uint6
   for (const verb::ServiceInfo& service : all_services()) {
     refused.set(static_cast<size_t>(service.id), shortage != DiskShortage::kNone);
   }
-  parts_.node.set_short_of_disk(refused);
-  parts_.node.report_short_of_disk(shortage == DiskShortage::kHere);
+  deps_.node.set_short_of_disk(refused);
+  deps_.node.report_short_of_disk(shortage == DiskShortage::kHere);
   const char* what = "writes that add data are accepted again";
   if (shortage == DiskShortage::kHere) {
     what = "the disk is nearly full, so writes that add data are refused";
   } else if (shortage == DiskShortage::kAtPeers) {
     what = "the disks of other nodes are nearly full, so writes that add data are refused";
   }
-  parts_.log.warning("disk", {{"free_bytes", free_bytes}, {"reserve", reserve}, {"what", what}});
+  deps_.log.warning("disk", {{"free_bytes", free_bytes}, {"reserve", reserve}, {"what", what}});
 }
 
 // Frees disk space by requesting snapshots. All groups share the segments of the log, so all must
 // take a snapshot before a segment can be freed. The new snapshots also drop deleted data.
 void DiskMonitor::compact_log(const std::vector<GroupId>& groups, uint64_t free_bytes,
                               Instant now) {
-  wal::Wal& wal = parts_.node.storage().wal();
+  wal::Wal& wal = deps_.node.storage().wal();
   wal.give_back_spares();
   const uint64_t written = wal.stats().bytes - written_at_compaction_;
-  if (written == 0 || (written < parts_.config.segment_bytes && now < next_compaction_at_)) {
+  if (written == 0 || (written < deps_.config.segment_bytes && now < next_compaction_at_)) {
     return;
   }
   written_at_compaction_ += written;
-  const std::map<GroupId, uint64_t> saved = snapshot_sizes(parts_.node);
+  const std::map<GroupId, uint64_t> saved = snapshot_sizes(deps_.node);
   uint64_t state_bytes = 0;
   for (const GroupId id : groups) {
-    node::Group& group = *parts_.node.group(id);
+    node::Group& group = *deps_.node.group(id);
     // Skip a snapshot that would not fit, because it would use up the space that the log needs.
     // Estimate its size from the previous snapshot, since the state cannot grow while the disk is
     // nearly full. Memory usage would be too high an estimate, because it includes the history of

@@ -29,7 +29,7 @@ class DiskMonitor {
     Metrics& metrics;
     const Log& log;
   };
-  explicit DiskMonitor(const Dependencies& parts) : parts_(parts) {}
+  explicit DiskMonitor(const Dependencies& deps) : deps_(deps) {}
 
   // Checks the free space, and starts or stops refusing writes. Should be called several times a
   // second.
@@ -46,7 +46,7 @@ class DiskMonitor {
   void set_shortage(DiskShortage shortage, uint64_t free_bytes, uint64_t reserve);
   void compact_log(const std::vector<GroupId>& groups, uint64_t free_bytes, Instant now);
 
-  const Dependencies parts_;
+  const Dependencies deps_;
   DiskShortage shortage_ = DiskShortage::kNone;
   Instant next_poll_at_;
   Instant next_compaction_at_;

@@ -30,16 +30,16 @@ std::vector<QuorumRisk> find_hazards(const http::ClusterStatus& status) {
   domains.erase(NodeLocation());
   std::vector<QuorumRisk> hazards;
   for (const auto& [site, nodes] : domains) {
-    QuorumRisk hazard{site.zone, site.host, {}};
+    QuorumRisk risk{site.zone, site.host, {}};
     for (const http::GroupStatus& group : status.groups) {
       const auto inside = static_cast<size_t>(std::ranges::count_if(
           group.voters, [&within = nodes](NodeId voter) { return within.contains(voter); }));
       if (group.voters.size() >= 3 && 2 * inside >= group.voters.size()) {
-        hazard.groups.push_back(group.id);
+        risk.groups.push_back(group.id);
       }
     }
-    if (!hazard.groups.empty() && nodes.size() < members) {
-      hazards.push_back(std::move(hazard));
+    if (!risk.groups.empty() && nodes.size() < members) {
+      hazards.push_back(std::move(risk));
     }
   }
   return hazards;

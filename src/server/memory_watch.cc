@@ -64,7 +64,7 @@ void MemoryMonitor::poll(Instant now) {
     return;
   }
   now_ = now;
-  const std::vector<GroupId> groups = parts_.node.group_ids();
+  const std::vector<GroupId> groups = deps_.node.group_ids();
   next_check_at_ =
       now + std::min(kPausePerGroup * static_cast<int64_t>(groups.size()), Duration::seconds(1));
   check(groups);
@@ -74,8 +74,8 @@ void MemoryMonitor::poll(Instant now) {
     next_eviction_log_at_ = now + kEvictionLogInterval;
     const uint64_t keys =
         usage_.evicted_keys - std::exchange(evicted_keys_logged_, usage_.evicted_keys);
-    parts_.log.info("evicted",
-                    {{"keys", keys}, {"state_bytes", usage_.used}, {"limit", bytes_max_}});
+    deps_.log.info("evicted",
+                   {{"keys", keys}, {"state_bytes", usage_.used}, {"limit", bytes_max_}});
   }
 }
 
@@ -101,7 +101,7 @@ void MemoryMonitor::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const 
     if (stored.ok() && alive) {
       cluster_limit_ = bytes;
       cluster_limit_index_ = origin.index;
-      check(parts_.node.group_ids());
+      check(deps_.node.group_ids());
     }
     done(stored.status());
   };
@@ -118,7 +118,7 @@ void MemoryMonitor::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const 
 }
 
 void MemoryMonitor::update_limit() {
-  const state::LocalRead here = parts_.node.peek(meta::kMetaGroup, state::ServiceId::kMeta);
+  const state::LocalRead here = deps_.node.peek(meta::kMetaGroup, state::ServiceId::kMeta);
   const auto* const catalogue = state::typed<meta::State>(here.machine);
   if (catalogue != nullptr && here.origin.index >= cluster_limit_index_) {
     const std::optional<meta::CatalogObject> object =
@@ -138,13 +138,13 @@ void MemoryMonitor::update_limit() {
   }
   const char* const source = cluster_limit_ > 0 ? "CONFIG SET maxmemory" : "configuration";
   if (limit == wanted) {
-    parts_.log.info("memory", {{"limit", limit}, {"source", source}});
+    deps_.log.info("memory", {{"limit", limit}, {"source", source}});
   } else {
-    parts_.log.warning("memory", {{"limit", limit},
-                                  {"source", source},
-                                  {"what",
-                                   "the limit was lowered to three quarters of the memory of the "
-                                   "machine or control group"}});
+    deps_.log.warning("memory", {{"limit", limit},
+                                 {"source", source},
+                                 {"what",
+                                  "the limit was lowered to three quarters of the memory of the "
+                                  "machine or control group"}});
   }
 }
 
@@ -183,7 +183,7 @@ bool MemoryMonitor::confirm_limit() {
 MemoryMonitor::Usage MemoryMonitor::measure(const std::vector<GroupId>& groups) const {
   Usage usage;
   for (const GroupId id : groups) {
-    const node::GroupState& replica = parts_.node.group(id)->state();
+    const node::GroupState& replica = deps_.node.group(id)->state();
     const state::GroupMachine& machine = replica.machine();
     const uint64_t allocated = machine.memory_bytes();
     usage.allocated += allocated;
@@ -214,8 +214,8 @@ MemoryMonitor::Usage MemoryMonitor::measure(const std::vector<GroupId>& groups) 
 // which this node is a follower, because this node may have less memory than their leaders. A node
 // that is still replaying its log requests no eviction, because its state is out of date.
 void MemoryMonitor::evict(const std::vector<GroupId>& groups) {
-  const bool is_replaying = parts_.node.peers().report_of(parts_.node.id()).is_behind &&
-                            parts_.node.replicas().halted().empty();
+  const bool is_replaying = deps_.node.peers().report_of(deps_.node.id()).is_behind &&
+                            deps_.node.replicas().halted().empty();
   if (usage_.used <= bytes_max_ || usage_.evictable == 0 || is_replaying) {
     return;
   }
@@ -227,7 +227,7 @@ void MemoryMonitor::evict(const std::vector<GroupId>& groups) {
   const double part = static_cast<double>(excess) / static_cast<double>(usage_.evictable);
   for (const GroupId id : groups) {
     const auto* const keys =
-        state::typed<kv::State>(parts_.node.peek(id, state::ServiceId::kKv).machine);
+        state::typed<kv::State>(deps_.node.peek(id, state::ServiceId::kKv).machine);
     const uint64_t evictable = keys == nullptr ? 0 : keys->memory().evictable_bytes;
     if (evictable == 0 || !shrinking_.insert(id).second) {
       continue;
@@ -235,7 +235,7 @@ void MemoryMonitor::evict(const std::vector<GroupId>& groups) {
     const kv::SetEvictionTarget shrink =
         keys->shrink_by(1 + static_cast<uint64_t>(part * static_cast<double>(evictable)));
     // Errors are ignored, because the next poll requests eviction again.
-    parts_.kv.send_control(
+    deps_.kv.send_control(
         id, shrink, {.timeout = kShrinkTimeout},
         lifetime_.guard([this, id](const auto&, const auto&) { shrinking_.erase(id); }));
   }
@@ -258,9 +258,9 @@ node::NodeReport::MemoryPressure MemoryMonitor::own_shortage() const {
 // count because a write through this node is also stored on their replicas.
 void MemoryMonitor::refuse_growth() {
   node::NodeReport::MemoryPressure shortage = own_shortage();
-  parts_.node.report_memory(shortage);
-  const node::Peers& peers = parts_.node.peers();
-  NodeId full = parts_.node.id();
+  deps_.node.report_memory(shortage);
+  const node::Peers& peers = deps_.node.peers();
+  NodeId full = deps_.node.id();
   for (const NodeId peer : peers.all()) {
     const node::NodeReport::MemoryPressure other = peers.report_of(peer).memory;
     if (other.short_services != 0 && peers.is_alive(peer) && now_ >= peers_are_stale_until_) {
@@ -271,12 +271,12 @@ void MemoryMonitor::refuse_growth() {
       shortage.has_reserve = shortage.has_reserve && other.has_reserve;
     }
   }
-  parts_.node.set_memory_reserve(shortage.has_reserve);
+  deps_.node.set_memory_reserve(shortage.has_reserve);
   const node::Node::ServiceSet refused(shortage.short_services);
   if (std::exchange(refused_, refused) == refused) {
     return;
   }
-  parts_.node.set_short_of_memory(refused);
+  deps_.node.set_short_of_memory(refused);
   std::string names;
   for (const verb::ServiceInfo& service : all_services()) {
     if (refused[static_cast<size_t>(service.id)]) {
@@ -288,8 +288,8 @@ void MemoryMonitor::refuse_growth() {
     what = "node " + std::to_string(full.value()) +
            " is over its limit, so writes that need more memory are refused for: " + names;
   }
-  parts_.log.warning("memory",
-                     {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"what", what}});
+  deps_.log.warning("memory",
+                    {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"what", what}});
 }
 
 // Returns free heap memory to the system in two cases: when the state has shrunk, and when the node
@@ -297,7 +297,7 @@ void MemoryMonitor::refuse_growth() {
 // the heap, even if the state has not shrunk.
 void MemoryMonitor::return_freed() {
   peak_ = std::max(peak_, usage_.allocated);
-  const node::Storage& storage = parts_.node.storage();
+  const node::Storage& storage = deps_.node.storage();
   const uint64_t logged = storage.wal().stats().bytes;
   if (std::exchange(logged_bytes_, logged) != logged || storage.is_snapshotting()) {
     busy_at_ = now_;
@@ -318,7 +318,7 @@ void MemoryMonitor::return_freed() {
 }
 
 void MemoryMonitor::publish_metrics() const {
-  Metrics& metrics = parts_.metrics;
+  Metrics& metrics = deps_.metrics;
   set_gauge(metrics, "quorate_state_bytes", "Memory used by the state of this node's replicas.",
             usage_.used);
   set_gauge(metrics, "quorate_state_bytes_max",

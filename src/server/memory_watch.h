@@ -44,11 +44,11 @@ class MemoryMonitor {
     uint64_t configured = 0;
     uint64_t highest = 0;  // upper bound for any limit, from the machine's or cgroup's memory
   };
-  // The objects in `parts` must outlive this one. If `returns_memory` is true, freed heap memory is
+  // The objects in `deps` must outlive this one. If `returns_memory` is true, freed heap memory is
   // returned to the system. It is false for an embedded node, whose heap belongs to the host
   // program.
-  MemoryMonitor(const Dependencies& parts, const Limits& limits, bool returns_memory)
-      : parts_(parts), meta_(parts.node), limits_(limits), returns_memory_(returns_memory) {}
+  MemoryMonitor(const Dependencies& deps, const Limits& limits, bool returns_memory)
+      : deps_(deps), meta_(deps.node), limits_(limits), returns_memory_(returns_memory) {}
 
   // Measures the memory that the node's state machines use, and starts or stops refusing writes
   // accordingly. Should be called several times a second.
@@ -84,7 +84,7 @@ class MemoryMonitor {
   void return_freed();
   void publish_metrics() const;
 
-  const Dependencies parts_;
+  const Dependencies deps_;
   meta::Api meta_;
   const Limits limits_;
   const bool returns_memory_;

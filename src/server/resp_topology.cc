@@ -147,19 +147,20 @@ void RespTopology::ask_others(std::string_view question, bool takes_first,
   if (others.empty()) {
     return done({});
   }
-  const auto join = std::make_shared<FanOut>(FanOut{others.size(), std::move(done)});
+  const auto fan_out = std::make_shared<FanOut>(FanOut{others.size(), std::move(done)});
   for (const resp::NodeView& other : others) {
-    node_.requests().ask(other.id, question, Duration::seconds(5),
-                         [join, takes_first, id = other.id](const Status&, std::string_view text) {
-                           if (join->awaited == 0) {
-                             return;
-                           }
-                           join->responses.push_back({id, std::string(text)});
-                           join->awaited = takes_first && !text.empty() ? 0 : join->awaited - 1;
-                           if (join->awaited == 0) {
-                             join->done(join->responses);
-                           }
-                         });
+    node_.requests().ask(
+        other.id, question, Duration::seconds(5),
+        [fan_out, takes_first, id = other.id](const Status&, std::string_view text) {
+          if (fan_out->awaited == 0) {
+            return;
+          }
+          fan_out->responses.push_back({id, std::string(text)});
+          fan_out->awaited = takes_first && !text.empty() ? 0 : fan_out->awaited - 1;
+          if (fan_out->awaited == 0) {
+            fan_out->done(fan_out->responses);
+          }
+        });
   }
 }
 

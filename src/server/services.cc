@@ -78,7 +78,7 @@ Services::Services(node::Node& node, const env::Clock& clock, env::Timer& timer)
     }
     apis_.push_back(service.make_api(node));
     timers_.push_back(std::make_unique<listener::WaitTimer>(apis_.back().calls(), clock, timer));
-    if (std::unique_ptr<verb::Companion> companion = service.make_companion(node)) {
+    if (std::unique_ptr<verb::BackgroundTask> companion = service.make_companion(node)) {
       timers_.push_back(std::make_unique<listener::WaitTimer>(*companion, clock, timer));
       companions_.emplace(service.id, std::move(companion));
     }

@@ -40,8 +40,9 @@ class Services {
  private:
   node::Node& node_;
   std::vector<verb::AnyApi> apis_;
-  std::map<state::ServiceId, std::unique_ptr<verb::Companion>> companions_;
-  // These timers poll the services' blocked requests and their background tasks (verb::Companion).
+  std::map<state::ServiceId, std::unique_ptr<verb::BackgroundTask>> companions_;
+  // These timers poll the services' blocked requests and their background tasks
+  // (verb::BackgroundTask).
   std::vector<std::unique_ptr<listener::WaitTimer>> timers_;
 };
 

@@ -127,10 +127,10 @@ class Group final : public AnswerSink {
   std::string in_slot(std::string_view text, uint32_t slot, SessionId session = kSession) {
     return word(text, session, SessionSlot{slot, 1}.sequence());
   }
-  // Simulates a new leader whose clock is ahead by `leap`.
-  void change_leader(Duration leap) {
+  // Simulates a new leader whose clock is ahead by `jump_by`.
+  void change_leader(Duration jump_by) {
     machine.on_new_leader({now, ++index});
-    now = now + leap;
+    now = now + jump_by;
   }
   void run_due() {
     BatchWriter batch;
@@ -148,8 +148,8 @@ class Group final : public AnswerSink {
       return;
     }
     Reader reader(bytes);
-    const Status said = decode_status(reader);
-    last = said.ok() ? std::string(reader.rest()) : said.to_string();
+    const Status response = decode_status(reader);
+    last = response.ok() ? std::string(reader.rest()) : response.to_string();
   }
 
   GroupMachine machine;

@@ -185,7 +185,7 @@ Status GroupMachine::apply(std::string_view payload, const ApplyContext& context
 
 Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& stamped,
                                 AnswerSink* sink, ApplyBudget* pace, uint32_t& done) {
-  ApplyContext context = sessions_.attended(stamped);
+  ApplyContext context = sessions_.with_session_state(stamped);
   BatchReader reader(payload);
   if (reader.level() > registry_.level() && !MUTANT(unknown_commands_are_refused)) {
     return Status(Code::kCorrupted, too_new(reader.level(), registry_.level()));
@@ -211,7 +211,8 @@ Status GroupMachine::apply_some(std::string_view payload, const ApplyContext& st
       return status;
     }
     if (command.service == ServiceId::kNode) {
-      context = sessions_.attended(stamped);  // a restore step may have changed token_floor
+      context =
+          sessions_.with_session_state(stamped);  // a restore step may have changed token_floor
       context.level = level_;
     }
     if (pace != nullptr) {
@@ -355,7 +356,7 @@ void GroupMachine::speculate(BatchCommand command, const ApplyContext& stamped,
                              SpeculationResult& result) {
   const std::string_view whole = command.body;
   const RoutingHeader routing = take_routing(command.body);
-  ApplyContext context = sessions_.foreseen(stamped);
+  ApplyContext context = sessions_.predicted_context(stamped);
   context.yielder = stamped.yielder;
   context.level = std::max(level_, command.level);
   AnyMachine* const machine = own(command.service);

@@ -17,14 +17,14 @@ void Leases::begin(Instant now) {
 void Leases::end() { heard_.clear(); }
 
 void Leases::listen(Instant now) {
-  if (now - listened_at_ >= kStoodStill) {
+  if (now - listened_at_ >= kStallThreshold) {
     begin(now);
   }
   listened_at_ = now;
 }
 
-void Leases::hear(ServiceId service, std::string_view subject, Instant now,
-                  const IsThere& is_there) {
+void Leases::record_heartbeat(ServiceId service, std::string_view subject, Instant now,
+                              const IsThere& is_there) {
   if (MUTANT(heartbeats_unheard)) {
     return;
   }

@@ -36,7 +36,8 @@ class Leases {
   void listen(Instant now);
   // Records a heartbeat for the lease named `subject`. To bound memory, the map is pruned whenever
   // it has doubled in size: leases for which `is_there` returns false are dropped.
-  void hear(ServiceId service, std::string_view subject, Instant now, const IsThere& is_there);
+  void record_heartbeat(ServiceId service, std::string_view subject, Instant now,
+                        const IsThere& is_there);
 
   // Returns the time since the subject's last heartbeat, or since begin() if there was none.
   [[nodiscard]] Duration silence_of(ServiceId service, std::string_view subject, Instant now) const;
@@ -55,7 +56,7 @@ class Leases {
     }
   };
   static constexpr size_t kForgetFrom = 1'024;
-  static constexpr Duration kStoodStill = Duration::seconds(1);
+  static constexpr Duration kStallThreshold = Duration::seconds(1);
 
   std::map<Key, Instant, KeyOrder> heard_;
   size_t forget_at_ = kForgetFrom;

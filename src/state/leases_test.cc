@@ -14,8 +14,9 @@ class LeasesTest : public ::testing::Test {
  protected:
   LeasesTest() { leases.begin(now); }
   void pass(Duration time) { now = now + time; }
-  void hear(const std::string& subject) {
-    leases.hear(kLock, subject, now, [&](ServiceId, std::string_view) { return there; });
+  void record_heartbeat(const std::string& subject) {
+    leases.record_heartbeat(kLock, subject, now,
+                            [&](ServiceId, std::string_view) { return there; });
   }
   [[nodiscard]] int64_t silence(const std::string& subject) const {
     return leases.silence_of(kLock, subject, now).millis();
@@ -28,7 +29,7 @@ class LeasesTest : public ::testing::Test {
 
 TEST_F(LeasesTest, the_idle_time_of_an_owner_counts_from_its_last_heartbeat) {
   pass(Duration::seconds(7));
-  hear("a");
+  record_heartbeat("a");
   pass(Duration::seconds(2));
   EXPECT_EQ(silence("a"), 2'000);
   EXPECT_EQ(silence("b"), 9'000);
@@ -36,7 +37,7 @@ TEST_F(LeasesTest, the_idle_time_of_an_owner_counts_from_its_last_heartbeat) {
 }
 
 TEST_F(LeasesTest, a_new_leader_counts_idle_time_from_the_start_of_its_leadership) {
-  hear("a");
+  record_heartbeat("a");
   pass(Duration::seconds(9));
   leases.end();
   pass(Duration::seconds(9));
@@ -47,7 +48,7 @@ TEST_F(LeasesTest, a_new_leader_counts_idle_time_from_the_start_of_its_leadershi
 }
 
 TEST_F(LeasesTest, idle_time_is_reset_after_the_leader_was_paused) {
-  hear("a");
+  record_heartbeat("a");
   for (int i = 0; i < 10; ++i) {
     pass(Duration::millis(900));
     leases.listen(now);
@@ -64,7 +65,7 @@ TEST_F(LeasesTest, idle_time_is_reset_after_the_leader_was_paused) {
 TEST_F(LeasesTest, owners_that_are_gone_use_no_memory) {
   there = false;
   for (int number = 0; number < 100'000; ++number) {
-    hear("owner-" + std::to_string(number));
+    record_heartbeat("owner-" + std::to_string(number));
   }
   EXPECT_LT(leases.size(), 2'000u);
 }

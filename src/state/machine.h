@@ -150,14 +150,14 @@ struct SpeculationResult {
 struct ApplyContext {
   Stamp at;
   Index index;
-  Duration leapt = {};         // total of the timestamp jumps at leader changes
+  Duration clock_jumps = {};   // total of the timestamp jumps at leader changes
   Yielder* yielder = nullptr;  // null: a long command does not pause
   uint64_t token_floor = 0;
   // The highest format level in the group's log so far. A limit that an older release lacks applies
   // only from its own level on, because all replicas must reach the same result.
   uint8_t level = kFormatLevel;
 
-  [[nodiscard]] Stamp measured() const { return at - leapt; }
+  [[nodiscard]] Stamp measured() const { return at - clock_jumps; }
 };
 
 // Gives a state machine access to the client heartbeats that renew its leases. Heartbeats are kept

@@ -38,9 +38,9 @@ class Machines final : private AnswerSink {
     return {applied.ok() ? said_.status : applied, said_.answer};
   }
   [[nodiscard]] ApplyResult query(const Query& query, Stamp now) {
-    ApplyResult said;
-    said.status = of(query.group).query(query.service, query.body, now, said.answer);
-    return said;
+    ApplyResult response;
+    response.status = of(query.group).query(query.service, query.body, now, response.answer);
+    return response;
   }
   [[nodiscard]] GroupMachine& of(GroupId group) { return *machines_.at(group.value()); }
   // All groups share one index counter.

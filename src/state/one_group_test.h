@@ -26,8 +26,8 @@ class OneGroup final : public Proposer, public AnswerSink {
   }
 
   void propose(const state::Command& command, Done done) override {
-    if (!weather.ok()) {
-      done(weather, {}, {});
+    if (!injected_error.ok()) {
+      done(injected_error, {}, {});
       return;
     }
     if (full_entries > 0) {
@@ -64,7 +64,7 @@ class OneGroup final : public Proposer, public AnswerSink {
     owes_notification = owes_notification || query.mode.wants_notification;
     std::string answer;
     ASSERT_TRUE(machine_->query(query.service, query.body, now, answer).ok());
-    done(weather, weather.ok() ? answer : "", {query.group, index, {}, NodeId(1)});
+    done(injected_error, injected_error.ok() ? answer : "", {query.group, index, {}, NodeId(1)});
   }
   void heartbeat(const state::Query& beat, Done done) override {
     ++heartbeats;
@@ -122,7 +122,7 @@ class OneGroup final : public Proposer, public AnswerSink {
   bool holds_commands = false;
   bool holds_answers = false;
   std::vector<UniqueFunction<void()>> held;
-  Status weather;
+  Status injected_error;
 
  private:
   AppliedListener* listener_ = nullptr;

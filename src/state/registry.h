@@ -162,10 +162,10 @@ class HostedMachine final : public AnyMachine {
     if (!decoded.ok() && decoded.status().code() == Code::kCorrupted) {
       return false;
     }
-    const auto said =
+    const auto response =
         decoded.ok() ? machine_.apply(*decoded, context) : typename M::Answer(decoded.status());
     if (answer != nullptr) {
-      M::encode_answer(said, *answer);
+      M::encode_answer(response, *answer);
     }
     return true;
   }

@@ -61,7 +61,8 @@ TEST_F(Restoring, the_token_floor_survives_a_snapshot) {
   Group replica;
   Prng prng(1);
   ASSERT_TRUE(restore(replica.machine, image_of(target_.machine, 100), prng).ok());
-  const ApplyContext context = replica.machine.sessions().foreseen({target_.now, Index(1)});
+  const ApplyContext context =
+      replica.machine.sessions().predicted_context({target_.now, Index(1)});
   EXPECT_EQ(context.token_floor, static_cast<uint64_t>(target_.now.micros()));
   EXPECT_EQ(context.index.value(), context.token_floor + 1);
 }
@@ -72,7 +73,7 @@ TEST_F(Restoring, a_restore_of_only_the_users_keeps_the_data_and_raises_the_toke
   load(0, SIZE_MAX);
   EXPECT_EQ(step({Kind::kCommit, 7}), "");
   EXPECT_EQ(target_.word("new"), "2:new");
-  EXPECT_GT(target_.machine.sessions().foreseen({target_.now, Index(1)}).token_floor, 0u);
+  EXPECT_GT(target_.machine.sessions().predicted_context({target_.now, Index(1)}).token_floor, 0u);
 }
 
 TEST_F(Restoring, a_snapshot_with_a_gap_or_a_changed_byte_is_never_committed) {

@@ -16,7 +16,7 @@ constexpr char kSessionTag = 's';
 constexpr char kSlotTag = 'a';
 constexpr char kKeyedTag = 'k';
 constexpr std::string_view kForgottenKey = "f";
-constexpr std::string_view kLeapKey = "t";
+constexpr std::string_view kClockJumpKey = "t";
 constexpr std::string_view kRestoreKey = "r";
 constexpr uint8_t kExpireTag = 0;  // the other commands of the node are in restore.h
 constexpr uint8_t kTooLong = 0;
@@ -128,22 +128,23 @@ CommandKey repeated(const CommandKey& key, Duration since) {
 void Sessions::on_new_leader(const ApplyContext& context) {
   if (leader_since_ == Stamp()) {
     leader_since_ = context.at;
-    store_leap();
+    store_clock_jumps();
   }
 }
 
-ApplyContext Sessions::foreseen(const ApplyContext& context) const {
+ApplyContext Sessions::predicted_context(const ApplyContext& context) const {
   const bool leaps = leader_since_ != Stamp() && !MUTANT(leaps_count_as_time);
   return {context.at, context.index + token_floor_,
-          leaps ? leapt_ + (context.at - leader_since_) : leapt_, nullptr, token_floor_};
+          leaps ? clock_jumps_ + (context.at - leader_since_) : clock_jumps_, nullptr,
+          token_floor_};
 }
 
 // Records that the group was restored from a backup. A new leader's clock may differ from the old
-// leader's. `leapt_` sums up these jumps, so that they do not count as elapsed time. A state
+// leader's. `clock_jumps_` sums up these jumps, so that they do not count as elapsed time. A state
 // machine must never see the sum decrease, so keep the larger of the current sum and the backup's.
 void Sessions::note_restore(uint64_t id, const Sessions& restored, Stamp at) {
-  leapt_ = std::max(leapt_, restored.leapt_);
-  store_leap();
+  clock_jumps_ = std::max(clock_jumps_, restored.clock_jumps_);
+  store_clock_jumps();
   token_floor_ = std::max(token_floor_, static_cast<uint64_t>(at.micros()));
   ShortWriter<2 * sizeof(uint64_t)> record;
   record.u64(token_floor_);
@@ -156,17 +157,17 @@ bool Sessions::was_restored_by(uint64_t id) const {
   return record.has_value() && Reader(record->substr(sizeof(uint64_t))).u64() == id;
 }
 
-void Sessions::count_leap(Stamp at) {
-  leapt_ = foreseen({at, {}}).leapt;
+void Sessions::count_clock_jump(Stamp at) {
+  clock_jumps_ = predicted_context({at, {}}).clock_jumps;
   leader_since_ = Stamp();
-  store_leap();
+  store_clock_jumps();
 }
 
-void Sessions::store_leap() {
+void Sessions::store_clock_jumps() {
   ShortWriter<2 * sizeof(uint64_t)> record;
-  record.u64(static_cast<uint64_t>(leapt_.micros()));
+  record.u64(static_cast<uint64_t>(clock_jumps_.micros()));
   record.u64(static_cast<uint64_t>(leader_since_.micros()));
-  table_.put(kLeapKey, record.view());
+  table_.put(kClockJumpKey, record.view());
 }
 
 bool Sessions::would_run(const BatchCommand& command, const ApplyContext& context) const {
@@ -339,7 +340,7 @@ void Sessions::renew(SessionId id, Stamp now) {
 }
 
 void Sessions::expire(const ExpireSessions& command, const ApplyContext& context) {
-  const Stamp through = std::min(command.through, context.at) - context.leapt;
+  const Stamp through = std::min(command.through, context.at) - context.clock_jumps;
   const uint64_t max = std::min<uint64_t>(command.records_max, limits::kExpireItemsMax);
   for (uint64_t removed = 0; removed < max && first_due() <= through;) {
     if (keyed_.next() <= leases_.next()) {
@@ -389,7 +390,7 @@ void Sessions::restore_begin() {
   leases_.clear();
   keyed_.clear();
   slot_answers_ = {};
-  leapt_ = {};
+  clock_jumps_ = {};
   leader_since_ = {};
   token_floor_ = 0;
 }
@@ -421,8 +422,8 @@ bool Sessions::on_restored(std::string_view key, std::string_view record) {
     keyed_.add(due, key);
     return true;
   }
-  if (key == kLeapKey) {
-    leapt_ = Duration::micros(static_cast<int64_t>(reader.u64()));
+  if (key == kClockJumpKey) {
+    clock_jumps_ = Duration::micros(static_cast<int64_t>(reader.u64()));
     leader_since_ = reader.stamp();
     return reader.done();
   }
@@ -442,7 +443,7 @@ void Sessions::check_invariants() const {
   keyed_.check_invariants();
   size_t sessions = 0;
   size_t keyed = 0;
-  ASSERT(leapt_ >= Duration());
+  ASSERT(clock_jumps_ >= Duration());
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
     Reader reader(at.record());
     if (at.key().front() == kSessionTag) {

@@ -123,16 +123,17 @@ class Sessions : private Table::RestoreObserver {
 
   // Must be called for a new leader's first entry. The new leader's clock may differ from the old
   // leader's. So the time between this entry and the next command counts as a clock jump
-  // (ApplyContext::leapt), not as elapsed time.
+  // (ApplyContext::clock_jumps), not as elapsed time.
   void on_new_leader(const ApplyContext& context);
   // Returns the context in which commands are applied. It extends `context` with the sum of the
-  // clock jumps at leader changes (`leapt`) and the lower bound for fencing tokens (`token_floor`).
-  // Call it for each log entry that has commands, and pass the result to the functions below.
-  [[nodiscard]] ApplyContext attended(const ApplyContext& context) {
+  // clock jumps at leader changes (`clock_jumps`) and the lower bound for fencing tokens
+  // (`token_floor`). Call it for each log entry that has commands, and pass the result to the
+  // functions below.
+  [[nodiscard]] ApplyContext with_session_state(const ApplyContext& context) {
     if (leader_since_ != Stamp()) {
-      count_leap(context.at);
+      count_clock_jump(context.at);
     }
-    return {context.at, context.index + token_floor_, leapt_, nullptr, token_floor_};
+    return {context.at, context.index + token_floor_, clock_jumps_, nullptr, token_floor_};
   }
 
   // The deduplication check: decides whether to execute the command, return its stored answer, or
@@ -140,9 +141,9 @@ class Sessions : private Table::RestoreObserver {
   [[nodiscard]] DedupVerdict admit(const BatchCommand& command, const ApplyContext& context,
                                    std::string& answer) const;
   // The leader runs some commands, such as scripts, before it logs them (speculative execution).
-  // Returns the context for such a run: the same as from attended(), but without changing the
-  // state.
-  [[nodiscard]] ApplyContext foreseen(const ApplyContext& context) const;
+  // Returns the context for such a run: the same as from with_session_state(), but without changing
+  // the state.
+  [[nodiscard]] ApplyContext predicted_context(const ApplyContext& context) const;
   // True if admit() would return kRun now. REQUIRES: as for admit().
   [[nodiscard]] bool would_run(const BatchCommand& command, const ApplyContext& context) const;
   // Records the command and its answer, so that a retry is recognised. REQUIRES: admit() returned
@@ -165,7 +166,7 @@ class Sessions : private Table::RestoreObserver {
     if (next == Stamp::never()) {
       return next;
     }
-    return next + leapt_;
+    return next + clock_jumps_;
   }
   [[nodiscard]] std::string due_command(Stamp now) const;
 
@@ -181,8 +182,8 @@ class Sessions : private Table::RestoreObserver {
   }
 
  private:
-  void count_leap(Stamp at);
-  void store_leap();
+  void count_clock_jump(Stamp at);
+  void store_clock_jumps();
   [[nodiscard]] Stamp first_due() const { return std::min(leases_.next(), keyed_.next()); }
   [[nodiscard]] DedupVerdict admit_slot(const BatchCommand& command, std::string& answer) const;
   [[nodiscard]] DedupVerdict admit_key(const BatchCommand& command, const ApplyContext& context,
@@ -208,9 +209,9 @@ class Sessions : private Table::RestoreObserver {
   DeadlineQueue leases_;      // every session
   DeadlineQueue keyed_;       // every keyed answer, by its age
   SlotAnswers slot_answers_;  // not part of the replicated state
-  // `leapt_` is the sum of all clock jumps at leader changes. It and `leader_since_` are stored in
-  // table_ (under the key "t"), and cached here because every command needs them.
-  Duration leapt_;
+  // `clock_jumps_` is the sum of all clock jumps at leader changes. It and `leader_since_` are
+  // stored in table_ (under the key "t"), and cached here because every command needs them.
+  Duration clock_jumps_;
   Stamp leader_since_;  // timestamp of a new leader's first entry; zero once a command has followed
   uint64_t token_floor_ = 0;  // from the record "r"
 };

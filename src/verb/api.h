@@ -126,7 +126,7 @@ class Api : public ApiBase {
   template <class V>
   uint64_t call(const V& verb, const CallOptions& options, DoneOf<V> done);
 
-  // ---- calls to an explicit group, used to route partitioned objects (M::Spread) ----------------
+  // ---- calls to an explicit group, used to route partitioned objects (M::PartitionRouter) -------
   // Proposes `command` to the given group, and decodes the response as V::Answer. `command` is
   // either of type V or a wrapper around a V, such as M::Fenced, which adds a fencing token.
   template <class V, class Command>
@@ -171,8 +171,8 @@ class Api : public ApiBase {
     if (!status.ok()) {
       return status;
     }
-    typename M::Answer said = read_answer<typename M::Answer>(answer);
-    return chosen<Answer>(said);
+    typename M::Answer response = read_answer<typename M::Answer>(answer);
+    return chosen<Answer>(response);
   }
 
  private:
@@ -194,16 +194,16 @@ class Api : public ApiBase {
   uint64_t wait(const V& verb, const CallOptions& options, DoneOf<V> done);
 
   template <class Answer>
-  [[nodiscard]] static Result<Answer> chosen(typename M::Answer& said) {
-    if (auto* const fields = std::get_if<Answer>(&said)) {
+  [[nodiscard]] static Result<Answer> chosen(typename M::Answer& response) {
+    if (auto* const fields = std::get_if<Answer>(&response)) {
       return std::move(*fields);
     }
     if constexpr (IsPartitioned<M>) {
-      if (std::holds_alternative<typename M::Misplaced>(said)) {
+      if (std::holds_alternative<typename M::Misplaced>(response)) {
         return M::Misplaced::refusal();
       }
     }
-    Status* const refusal = std::get_if<Status>(&said);
+    Status* const refusal = std::get_if<Status>(&response);
     if (refusal == nullptr) {
       return Status(Code::kCorrupted, "the response belongs to another operation");
     }
@@ -227,7 +227,7 @@ class Api : public ApiBase {
   template <class Answer>
   [[nodiscard, gnu::noinline]] Done reader(OnAnswer<Answer>& done);
 
-  [[no_unique_address]] SpreadOf<M, Api> spread_;
+  [[no_unique_address]] PartitionRouterOf<M, Api> spread_;
 };
 
 template <class M>
@@ -301,11 +301,11 @@ Done Api<M>::reader(OnAnswer<Answer>& done) {
       if (!status.ok()) {
         return fail_call(done, status, origin);
       }
-      typename M::Answer said = read_answer<typename M::Answer>(answer);
-      if (const auto* const wrong = std::get_if<typename M::Misplaced>(&said); wrong && alive) {
+      typename M::Answer response = read_answer<typename M::Answer>(answer);
+      if (const auto* const wrong = std::get_if<typename M::Misplaced>(&response); wrong && alive) {
         spread_.learn(*wrong, origin.group);
       }
-      done(chosen<Answer>(said), origin);
+      done(chosen<Answer>(response), origin);
     };
   } else {
     return [done = std::move(done)](const Status& status, std::string_view answer,
@@ -349,8 +349,8 @@ void Api<M>::read_from(GroupId group, const V& verb, const CallOptions& options,
   } else {
     const LocalRead here = proposer().read_here(group, M::kService, options.mode);
     if (const M* const machine = typed<M>(here.machine)) {
-      typename M::Answer said = machine->query(typename M::Query(verb), here.now);
-      done(chosen<typename V::Answer>(said), here.origin);
+      typename M::Answer response = machine->query(typename M::Query(verb), here.now);
+      done(chosen<typename V::Answer>(response), here.origin);
     } else {
       send_query(group, encodable<typename M::Query>(verb), options, reader(done));
     }

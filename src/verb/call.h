@@ -94,21 +94,21 @@ concept HasUndo = requires(const V& verb, const typename V::Answer& answer) {
   verb.undo(answer);
 };
 
-// A service may partition one named object, such as a queue, over several groups. M::Spread<Api<M>>
-// then routes the calls for such objects. If a request reaches the wrong group, that group answers
-// with M::Misplaced.
+// A service may partition one named object, such as a queue, over several groups.
+// M::PartitionRouter<Api<M>> then routes the calls for such objects. If a request reaches the wrong
+// group, that group answers with M::Misplaced.
 template <class M>
 concept IsPartitioned = requires {
   typename M::Misplaced;
 };
 
 template <class M, class Api>
-struct SpreadOf {
-  SpreadOf(Api&, Proposer&) {}
+struct PartitionRouterOf {
+  PartitionRouterOf(Api&, Proposer&) {}
 };
 template <IsPartitioned M, class Api>
-struct SpreadOf<M, Api> : M::template Spread<Api> {
-  using Base = typename M::template Spread<Api>;
+struct PartitionRouterOf<M, Api> : M::template PartitionRouter<Api> {
+  using Base = typename M::template PartitionRouter<Api>;
   using Base::Base;
 };
 

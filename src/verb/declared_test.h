@@ -115,7 +115,7 @@ std::string answer_bytes(const Answer& answer) {
 
 // Checks that each verb survives a round trip, and that truncation is detected.
 template <class Variant>
-void expect_verbs_to_come_back(const std::vector<Variant>& verbs) {
+void expect_verbs_round_trip(const std::vector<Variant>& verbs) {
   for (const Variant& verb : verbs) {
     const std::string bytes = verb_bytes(verb);
     Variant back;
@@ -140,7 +140,7 @@ void expect_golden(const std::vector<GoldenEncoding<Variant>>& all) {
   for (const GoldenEncoding<Variant>& golden : all) {
     seen[golden.verb.index()] = true;
     EXPECT_EQ(hex(verb_bytes(golden.verb)), golden.bytes) << golden.verb.index();
-    expect_verbs_to_come_back<Variant>({golden.verb});
+    expect_verbs_round_trip<Variant>({golden.verb});
   }
   for (size_t position = 0; position < seen.size(); ++position) {
     EXPECT_TRUE(seen[position]) << "no golden bytes for alternative " << position;
@@ -164,7 +164,7 @@ Code code_from_bytes(State& state, const typename State::Command& command,
 }
 
 template <class Answer>
-void expect_answers_to_come_back(const std::vector<Answer>& answers) {
+void expect_answers_round_trip(const std::vector<Answer>& answers) {
   for (const Answer& answer : answers) {
     const std::string bytes = answer_bytes(answer);
     EXPECT_EQ(read_answer<Answer>(bytes), answer) << answer.index();

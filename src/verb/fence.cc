@@ -35,16 +35,16 @@ std::string mark_name(const Fence& fence) {
 std::string encode_mark(const FenceWatermark& mark) {
   std::string bytes;
   Writer writer(bytes);
-  writer.id(mark.greatest);
+  writer.id(mark.largest);
   writer.stamp(mark.end);
   return bytes;
 }
 
 bool parse_mark(std::string_view record, FenceWatermark& mark) {
   Reader reader(record);
-  mark.greatest = reader.id<Token>();
+  mark.largest = reader.id<Token>();
   mark.end = reader.stamp();
-  return reader.done() && !mark.greatest.none();
+  return reader.done() && !mark.largest.none();
 }
 
 FenceWatermark mark_of(std::string_view record) {
@@ -55,16 +55,16 @@ FenceWatermark mark_of(std::string_view record) {
 }
 
 Result<FenceWatermark> pass(const Fence& fence, const FenceWatermark& before, Stamp at) {
-  const bool is_kept = !before.greatest.none() && before.end > at;
-  if (is_kept && fence.token < before.greatest && !MUTANT(fences_are_ignored)) {
+  const bool is_kept = !before.largest.none() && before.end > at;
+  if (is_kept && fence.token < before.largest && !MUTANT(fences_are_ignored)) {
     return Status(Code::kPreconditionFailed,
                   "fenced off: the token " + std::to_string(fence.token.value()) +
                       " of the lock '" + shown(fence.lock) + "' is older than " +
-                      std::to_string(before.greatest.value()) +
+                      std::to_string(before.largest.value()) +
                       ", which a later holder has already used");
   }
   const Stamp end = at + kFenceKept;
-  if (is_kept && fence.token == before.greatest && end - before.end < kEndStep) {
+  if (is_kept && fence.token == before.largest && end - before.end < kEndStep) {
     return before;
   }
   return FenceWatermark{fence.token, is_kept ? std::max(before.end, end) : end};

@@ -60,7 +60,7 @@ inline constexpr Duration kFenceKept = Duration::seconds(int64_t{7} * 24 * 3'600
 // The largest fencing token that a group has seen for one lock. It expires at `end`, so
 // that locks that are no longer used take no space.
 struct FenceWatermark {
-  Token greatest = {};
+  Token largest = {};
   Stamp end = {};
   bool operator==(const FenceWatermark&) const = default;
 };

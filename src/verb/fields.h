@@ -17,9 +17,9 @@ void write_enum(Writer& writer, Enum value) {
 }
 
 template <class Enum>
-void read_enum(Reader& reader, Enum greatest, Enum& value) {
+void read_enum(Reader& reader, Enum largest, Enum& value) {
   const uint8_t number = reader.u8();
-  if (number > static_cast<uint8_t>(greatest)) {
+  if (number > static_cast<uint8_t>(largest)) {
     reader.fail();
     return;
   }

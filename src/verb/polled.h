@@ -22,10 +22,10 @@ class Polled {
   virtual void on_wait(UniqueFunction<void()> wake) = 0;
 };
 
-// Companion: a background task of a service that runs on every node, outside the replicated state
-// machines, such as the deadlock detector for locks. A machine declares it as M::Companion, with a
-// constructor that takes the Proposer.
-class Companion : public Polled {
+// BackgroundTask: a background task of a service that runs on every node, outside the replicated
+// state machines, such as the deadlock detector for locks. A machine declares it as
+// M::BackgroundTask, with a constructor that takes the Proposer.
+class BackgroundTask : public Polled {
  public:
   // Writes the task's statistics to `sink`, as named fields. A field is also exported as a metric
   // if its declaration (its Rule) gives a metric name.

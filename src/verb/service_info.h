@@ -76,10 +76,10 @@ struct ServiceInfo {
   // and its make_api is null.
   std::span<const VerbInfo> (*verbs)() = [] { return std::span<const VerbInfo>(); };
   AnyApi (*make_api)(Proposer& proposer) = nullptr;
-  // Creates the service's background task that runs on every node (see Companion), or returns null
-  // if it has none.
-  std::unique_ptr<Companion> (*make_companion)(Proposer& proposer) = [](Proposer&) {
-    return std::unique_ptr<Companion>();
+  // Creates the service's background task that runs on every node (see BackgroundTask), or returns
+  // null if it has none.
+  std::unique_ptr<BackgroundTask> (*make_companion)(Proposer& proposer) = [](Proposer&) {
+    return std::unique_ptr<BackgroundTask>();
   };
 
   // Reports the metrics of a state machine, which are the fields of the answer to its Stats query.
@@ -121,9 +121,9 @@ template <class M>
 }
 
 template <class M>
-[[nodiscard]] std::unique_ptr<Companion> make_companion(Proposer& proposer) {
-  if constexpr (requires { typename M::Companion; }) {
-    return std::make_unique<typename M::Companion>(proposer);
+[[nodiscard]] std::unique_ptr<BackgroundTask> make_companion(Proposer& proposer) {
+  if constexpr (requires { typename M::BackgroundTask; }) {
+    return std::make_unique<typename M::BackgroundTask>(proposer);
   } else {
     return nullptr;
   }

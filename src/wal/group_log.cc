@@ -82,7 +82,7 @@ void GroupLog::put(Index first, Index last, EntryRun run) {
     return;
   }
   if (first > last_.next()) {
-    runs_.push_back(EntryRun::untold(last_.next()));
+    runs_.push_back(EntryRun::with_unknown_term(last_.next()));
     grow(first.previous(), last_term());
   }
   if (last > last_) {
@@ -154,7 +154,7 @@ void GroupLog::set_last(Index last, Term term) {
   if (last < last_) {
     truncate(last.next());
   }
-  if (last > last_ || runs_.back().is_untold()) {
+  if (last > last_ || runs_.back().is_term_unknown()) {
     put(last, last, EntryRun{});
   }
   set_term(known.next(), last, term);

@@ -22,14 +22,14 @@
 namespace quorate::wal {
 
 struct EntryRun {
-  static EntryRun untold(Index first) { return {first, 0, 1, 0}; }
+  static EntryRun with_unknown_term(Index first) { return {first, 0, 1, 0}; }
 
   Index first;
   uint64_t batch = 0;  // the number of the batch with these entries; 0 if they are lost (a hole)
   uint32_t item = 0;   // the item's offset in the directory of the batch
   uint32_t bytes = 0;  // disk space of its entries, including their headers
   [[nodiscard]] bool hole() const { return batch == 0; }
-  [[nodiscard]] bool is_untold() const { return hole() && item != 0; }
+  [[nodiscard]] bool is_term_unknown() const { return hole() && item != 0; }
 };
 
 class GroupLog {
@@ -41,7 +41,7 @@ class GroupLog {
   void append(Index first, Index last, EntryRun run);
   // Records that the entries first..last are stored at the location `run`, and keeps all other
   // entries. Extends the log if necessary. Any entries between the old end and `first` are marked
-  // as lost, with an unknown term (EntryRun::untold). Compacted indexes are ignored.
+  // as lost, with an unknown term (EntryRun::with_unknown_term). Compacted indexes are ignored.
   void put(Index first, Index last, EntryRun run);
   void set_term(Index first, Index last, Term term);
   // Makes the log end at index `last`, whose term is `term`. A longer log is truncated. A shorter

@@ -18,8 +18,8 @@ namespace {
 // Returns true if read errors during recovery may have hidden entries of a group that has no other
 // replica. The caller must then refuse to open the log. Opening would mark those entries as
 // permanently lost, although the errors may be temporary.
-bool may_come_back(const RecoveredLog& recovered, const Options& options,
-                   std::span<const RecoveredGroup> groups) {
+bool may_have_hidden_entries(const RecoveredLog& recovered, const Options& options,
+                             std::span<const RecoveredGroup> groups) {
   return recovered.unreadable && options.is_alone != nullptr &&
          std::any_of(groups.begin(), groups.end(), [&](const RecoveredGroup& group) {
            const bool doubtful = recovered.cut || recovered.groups_unknown || group.tail_suspect ||
@@ -154,7 +154,7 @@ Result<Wal::OpenResult> Wal::open(env::Disk& disk, env::Clock& clock, env::Timer
     opened.groups.push_back(describe(group));
     RETURN_IF_ERROR(read_marked(*log, group.marked, opened.groups.back()));
   }
-  if (may_come_back(*recovered, options, opened.groups)) {
+  if (may_have_hidden_entries(*recovered, options, opened.groups)) {
     std::string why = "the disk cannot read a part of the log that no other node has:";
     for (const std::string& note : opened.notes) {
       why += " " + note + ";";
@@ -184,18 +184,18 @@ Log::~Log() {
 // disk. The kernel considers those pages clean, so a sync alone would not write them.
 static Status write_again(Segment& segment, uint64_t durable) {
   for (size_t i = segment.places.size(); i > 0 && segment.first_batch + i > durable + 1; --i) {
-    const BatchLayout& place = segment.places[i - 1];
-    if (place.directory_bytes == 0) {
+    const BatchLayout& layout = segment.places[i - 1];
+    if (layout.directory_bytes == 0) {
       continue;  // recovery could not read this batch
     }
     BatchHeader header;
-    header.directory_bytes = place.directory_bytes;
-    header.payload_bytes = place.payload_bytes;
+    header.directory_bytes = layout.directory_bytes;
+    header.payload_bytes = layout.payload_bytes;
     std::string bytes(header.total_bytes(), '\0');
-    const Result<size_t> got = segment.file->read(place.at, bytes);
+    const Result<size_t> got = segment.file->read(layout.at, bytes);
     RETURN_IF_ERROR(got);
     bytes.resize(*got);
-    RETURN_IF_ERROR(segment.file->write_now(place.at, bytes));
+    RETURN_IF_ERROR(segment.file->write_now(layout.at, bytes));
   }
   return Status::success();
 }
@@ -227,7 +227,7 @@ void Log::adopt(RecoveredLog& recovered) {
     // Write down which entries the group has lost or may have lost. So far the only evidence is in
     // the damaged segments, and a later recovery could not see it once they are freed.
     if (group.suspect || !group.log.holes().empty()) {
-      restate(group);
+      rewrite_group_state(group);
     }
   }
 }
@@ -481,7 +481,7 @@ void Log::trust(GroupId id) {
 
 // Writes a group's hard state, compaction point and ranges of lost entries (holes) into the open
 // batch again, so that older segments are no longer needed for them.
-void Log::restate(PinnedGroup& group) {
+void Log::rewrite_group_state(PinnedGroup& group) {
   make_room(kItemFixedBytesMax);
   start_item(group, ItemKind::kBounds);
   add_item(group);
@@ -593,14 +593,14 @@ void Log::take_open_batch() {
 }
 
 void Log::start_write() {
-  if (flying_ != nullptr || retry_timer_ != env::TimerId::kNone || !failed_.ok() ||
+  if (inflight_ != nullptr || retry_timer_ != env::TimerId::kNone || !failed_.ok() ||
       !wants_write()) {
     return;
   }
   if (sealed_.empty()) {
     maintain();
   }
-  auto pieces = launch();
+  auto pieces = start_batch_write();
   if (pieces.status().reason() == Reason::kOutOfDescriptors) {
     postpone_write(pieces.status());
     return;
@@ -609,7 +609,8 @@ void Log::start_write() {
     fail(pieces.status());
     return;
   }
-  const bool sync = sync_due_ || (options_.sync == SyncPolicy::kAlways && !flying_->batch.empty());
+  const bool sync =
+      sync_due_ || (options_.sync == SyncPolicy::kAlways && !inflight_->batch.empty());
   mark_due_ = sync_due_ = false;
   const auto how =
       sync && !MUTANT(flush_answers_before_sync) ? env::SyncMode::kData : env::SyncMode::kNone;
@@ -621,7 +622,7 @@ void Log::start_write() {
 // Called if the next segment cannot be opened. No byte of the batch in flight has been written, so
 // it returns to the front of the queue. To the caller of flush(), this looks like a slow disk.
 void Log::postpone_write(const Status& why) {
-  sealed_.push_front(std::move(flying_));
+  sealed_.push_front(std::move(inflight_));
   retry_timer_ = timer_.start(clock_.now() + env::kOpenRetryPause, [this] {
     retry_timer_ = env::TimerId::kNone;
     start_write();
@@ -633,39 +634,39 @@ void Log::postpone_write(const Status& why) {
 
 // Prepares the next batch for writing: marks it as in flight, assigns its position in the newest
 // segment, and fills in its header. Returns the byte ranges to write.
-Result<std::vector<std::string_view>> Log::launch() {
+Result<std::vector<std::string_view>> Log::start_batch_write() {
   if (!sealed_.empty()) {
-    flying_ = std::move(sealed_.front());
+    inflight_ = std::move(sealed_.front());
     sealed_.pop_front();
   } else {
-    flying_ = std::move(open_);
+    inflight_ = std::move(open_);
     take_open_batch();
   }
-  const uint64_t bytes = flying_->batch.bytes();
+  const uint64_t bytes = inflight_->batch.bytes();
   RETURN_IF_ERROR(make_place(bytes));
   Segment& segment = segments_.newest();
   RETURN_IF_ERROR(segments_.extend_newest(std::max(options_.segment_bytes, segment.end + bytes)));
-  ASSERT(segment.first_batch + segment.places.size() == flying_->batch.number());
+  ASSERT(segment.first_batch + segment.places.size() == inflight_->batch.number());
   BatchHeader header;
   header.log = log_;
   header.durable = durable_;
   header.segment = segment.number;
-  header.oldest = flying_->oldest;
+  header.oldest = inflight_->oldest;
   header.ahead = segment.size;
-  header.depth = depth(*flying_);
-  auto pieces = flying_->batch.seal(header);
+  header.depth = depth(*inflight_);
+  auto pieces = inflight_->batch.seal(header);
   segment.places.push_back(
       {static_cast<uint32_t>(segment.end), header.directory_bytes, header.payload_bytes});
   segment.end += bytes;
   pad(pieces, segment, segment.end);
-  for (PinnedGroup* group : flying_->touched) {
+  for (PinnedGroup* group : inflight_->touched) {
     if (group != nullptr && group->pin == 0) {
       pin(*group);
     }
   }
-  flying_->touched.clear();
+  inflight_->touched.clear();
   recorded_durable_ = durable_;
-  flying_known_ = durable_oldest_;
+  inflight_durable_oldest_ = durable_oldest_;
   last_write_ = clock_.now();
   stats_.bytes += bytes;
   return pieces;
@@ -703,13 +704,13 @@ Status Log::make_place(uint64_t bytes) {
     segments_.free_before(written_known_);
   }
   const uint32_t next = segments_.newest().number + 1;
-  return segments_.begin(next, flying_->batch.number());
+  return segments_.begin(next, inflight_->batch.number());
 }
 
 // Writes the first batches after recovery. Blocks.
 Status Log::write_opening() {
   do {
-    const auto pieces = launch();
+    const auto pieces = start_batch_write();
     RETURN_IF_ERROR(pieces);
     std::string bytes;
     for (const std::string_view piece : *pieces) {
@@ -717,8 +718,8 @@ Status Log::write_opening() {
     }
     Segment& segment = segments_.newest();
     RETURN_IF_ERROR(segment.file->write_now(segment.places.back().at, bytes));
-    written_ = flying_->batch.number();
-    idle_ = std::move(flying_);
+    written_ = inflight_->batch.number();
+    idle_ = std::move(inflight_);
   } while (dirty());
   RETURN_IF_ERROR(segments_.newest().file->sync_now());
   durable_ = written_;
@@ -733,19 +734,19 @@ void Log::on_written(Status status, bool synced) {
     fail(std::move(status));
     return;
   }
-  written_ = flying_->batch.number();
-  written_oldest_ = flying_->oldest;
-  written_known_ = flying_known_;
+  written_ = inflight_->batch.number();
+  written_oldest_ = inflight_->oldest;
+  written_known_ = inflight_durable_oldest_;
   if (synced) {
     durable_ = written_;
     durable_oldest_ = written_oldest_;
     segments_.free_before(written_known_);
     ++stats_.syncs;
   }
-  if (!flying_->batch.empty()) {
+  if (!inflight_->batch.empty()) {
     ++stats_.flushes;
   }
-  idle_ = std::move(flying_);
+  idle_ = std::move(inflight_);
   arm_timer();
   finish_waiting();
 }
@@ -804,7 +805,7 @@ void Log::on_timer() {
   timer_id_ = env::TimerId::kNone;
   if (options_.sync == SyncPolicy::kInterval) {
     sync_due_ = true;
-  } else if (flying_ == nullptr && clock_.now() >= last_write_ + kMarkAfter) {
+  } else if (inflight_ == nullptr && clock_.now() >= last_write_ + kMarkAfter) {
     mark_due_ = true;
   } else {
     arm_timer();
@@ -821,8 +822,8 @@ Log::BatchAddress Log::where_is(uint64_t batch) {
   BatchAddress where;
   if (open_->batch.number() == batch) {
     where.batch = &open_->batch;
-  } else if (flying_ != nullptr && flying_->batch.number() == batch) {
-    where.batch = &flying_->batch;
+  } else if (inflight_ != nullptr && inflight_->batch.number() == batch) {
+    where.batch = &inflight_->batch;
   } else {
     for (const auto& sealed : sealed_) {
       if (sealed->batch.number() == batch) {
@@ -846,10 +847,10 @@ Status Log::load_item(const BatchAddress& where, const EntryRun& run, DirectoryI
     return bad;
   }
   env::File& file = *where.segment->file;
-  const BatchLayout& place = where.segment->places[run.batch - where.segment->first_batch];
+  const BatchLayout& layout = where.segment->places[run.batch - where.segment->first_batch];
   const uint32_t seed = seed_of(log_, run.batch);
-  const uint64_t first_copy = uint64_t{place.at} + kHeaderBytes + run.item;
-  const uint64_t other_copy = first_copy + place.directory_bytes + place.payload_bytes;
+  const uint64_t first_copy = uint64_t{layout.at} + kHeaderBytes + run.item;
+  const uint64_t other_copy = first_copy + layout.directory_bytes + layout.payload_bytes;
   const Status first = read_item(file, first_copy, seed, item);
   if (first.ok()) {
     return first;
@@ -866,8 +867,8 @@ Result<Buffer> Log::load_payloads(const BatchAddress& where, uint64_t batch, uin
                                   uint32_t bytes) {
   std::string out(bytes, '\0');
   if (bytes > 0) {
-    const BatchLayout& place = where.segment->places[batch - where.segment->first_batch];
-    const uint64_t at = uint64_t{place.at} + kHeaderBytes + place.directory_bytes + offset;
+    const BatchLayout& layout = where.segment->places[batch - where.segment->first_batch];
+    const uint64_t at = uint64_t{layout.at} + kHeaderBytes + layout.directory_bytes + offset;
     const auto got = read_persistently([&] { return where.segment->file->read(at, out); });
     RETURN_IF_ERROR(got);
     out.resize(*got);
@@ -962,7 +963,7 @@ Status Log::lose_entry(PinnedGroup& group, Index index, Status why) {
   }
   group.log.put(index, index, EntryRun{});
   if (failed_.ok()) {
-    restate(group);
+    rewrite_group_state(group);
   }
   return {Code::kCorrupted, why.message()};
 }
@@ -998,8 +999,8 @@ Result<std::vector<Record>> Log::read(GroupId id, Index first, Index last, size_
 // ---- garbage collection -------------------------------------------------------------------------
 
 // Registers the group with the oldest segment that it still needs ("pins" the segment), so that the
-// segment is not freed. Data in a batch that has no segment yet is ignored here; launch() pins the
-// segment when it assigns one to the batch.
+// segment is not freed. Data in a batch that has no segment yet is ignored here;
+// start_batch_write() pins the segment when it assigns one to the batch.
 void Log::pin(PinnedGroup& group) {
   constexpr uint64_t kNone = std::numeric_limits<uint64_t>::max();
   uint64_t by_entries = kNone;
@@ -1052,10 +1053,10 @@ void Log::unpin(PinnedGroup& group) {
 }
 
 // Releases old segments by copying what is still needed from them into the open batch, at most
-// about kWalUpkeepBytesMax per call. It runs just before that batch is written, so that the copies
-// need no flush of their own.
+// about kWalMaintenanceBytesMax per call. It runs just before that batch is written, so that the
+// copies need no flush of their own.
 void Log::maintain() {
-  uint64_t budget = limits::kWalUpkeepBytesMax;
+  uint64_t budget = limits::kWalMaintenanceBytesMax;
   for (size_t i = 0; i + 1 < segments_.size() && budget > 0; ++i) {
     Segment& segment = segments_.at(i);
     if (segment.number < oldest_) {
@@ -1112,7 +1113,7 @@ bool Log::maintain_oldest(Segment& segment, uint64_t& budget) {
       continue;
     }
     const uint64_t before = open_->batch.bytes();
-    restate(group);
+    rewrite_group_state(group);
     const uint64_t now = open_->batch.bytes();
     budget -= std::min(budget, now > before ? now - before : kItemFixedBytesMax);
     pin(group);

@@ -163,7 +163,7 @@ class Log final : public Wal {
   void append_state(PinnedGroup& group);
   void append_records(PinnedGroup& group, ItemKind kind, std::span<const Record> records);
   size_t append_into_holes(PinnedGroup& group, std::span<const Record> records);
-  void restate(PinnedGroup& group);
+  void rewrite_group_state(PinnedGroup& group);
 
   // Writing.
   void start_write();
@@ -171,7 +171,7 @@ class Log final : public Wal {
   [[nodiscard]] bool wants_write() const;
   [[nodiscard]] Status make_place(uint64_t bytes);
   void take_open_batch();
-  [[nodiscard]] Result<std::vector<std::string_view>> launch();
+  [[nodiscard]] Result<std::vector<std::string_view>> start_batch_write();
   [[nodiscard]] uint32_t depth(const OpenBatch& batch);
   void on_written(Status status, bool synced);
   void finish_waiting();
@@ -217,7 +217,7 @@ class Log final : public Wal {
   std::unique_ptr<OpenBatch> open_;
   std::deque<std::unique_ptr<OpenBatch>> sealed_;  // full batches that wait to be written
   // The batch that is being written. There is at most one at a time.
-  std::unique_ptr<OpenBatch> flying_;
+  std::unique_ptr<OpenBatch> inflight_;
   std::unique_ptr<OpenBatch> idle_;  // a finished batch, kept to reuse its memory
   uint64_t next_batch_ = 1;
   uint64_t flush_through_ = 0;
@@ -230,9 +230,10 @@ class Log final : public Wal {
   // The second records in its header that the first is durable.
   uint32_t written_oldest_ = 1;  // `oldest` of the last written batch
   uint32_t durable_oldest_ = 1;  // `oldest` of the last durable batch
-  uint32_t flying_known_ = 1;    // durable_oldest_ at the time when the batch in flight was sealed
-  // flying_known_ of the last written batch. Once that batch is synced, both batches described
-  // above are on disk for the segments before this number, so they can be freed.
+  uint32_t inflight_durable_oldest_ =
+      1;  // durable_oldest_ at the time when the batch in flight was sealed
+  // inflight_durable_oldest_ of the last written batch. Once that batch is synced, both batches
+  // described above are on disk for the segments before this number, so they can be freed.
   uint32_t written_known_ = 1;
   std::deque<FlushWaiter> waiting_;
   std::vector<FlushDone> deferred_;

@@ -20,7 +20,7 @@ struct BatchCheck {
   bool repaired = false;
   // True if each damaged payload differs from its original by a single bit. That indicates bit rot
   // after a complete write, not a torn write.
-  bool rotted = false;
+  bool is_bit_rot = false;
   [[nodiscard]] bool whole() const { return bad.empty() && !lost_items; }
 };
 
@@ -99,7 +99,7 @@ BatchCheck check_batch(const SegmentBytes& segment, const FoundBatch& batch) {
   // the payload, the more likely that is. So assume bit rot only if both copies of the batch's
   // header and directory are intact, which is hardly ever true after a torn write.
   const bool has_ends = !batch.head_damaged && !batch.tail_damaged && !check.repaired;
-  check.rotted = !check.whole() && !check.lost_items && one_bit_each && has_ends;
+  check.is_bit_rot = !check.whole() && !check.lost_items && one_bit_each && has_ends;
   return check;
 }
 
@@ -150,7 +150,7 @@ RebuiltGroup& Replay::group_of(const DirectoryItem& item, uint64_t batch) {
 void Replay::doubt(RebuiltGroup& group, Index last, Term term) {
   const Index from = std::max(group.log.state().commit, group.log.compacted()).next();
   if (from <= last) {
-    group.log.put(from, last, EntryRun::untold(from));
+    group.log.put(from, last, EntryRun::with_unknown_term(from));
     group.log.put(last, last, EntryRun{});
     group.log.set_term(last, last, term);
   }
@@ -165,7 +165,7 @@ void Replay::bound_guesses(GroupLog& log) {
   const std::vector<EntryRun> runs = log.runs();
   for (size_t i = runs.size(); i > 0; --i) {
     const Index last = log.end_of(i - 1);
-    if (runs[i - 1].is_untold() && last < log.last()) {
+    if (runs[i - 1].is_term_unknown() && last < log.last()) {
       log.set_term(runs[i - 1].first, last, log.term_at(last.next()));
     }
   }
@@ -179,7 +179,7 @@ void Replay::cut_guesses(RebuiltGroup& group) {
   for (const EntryRun& run : group.log.runs()) {
     const Term guess = group.log.term_at(run.first);
     const bool certain = guess <= Term(1) || guess == group.log.term_at(run.first.previous());
-    if (run.is_untold() && !certain && run.first <= group.log.state().commit) {
+    if (run.is_term_unknown() && !certain && run.first <= group.log.state().commit) {
       cut_before(group, run.first);
       break;
     }
@@ -190,10 +190,10 @@ void Replay::cut_guesses(RebuiltGroup& group) {
   const std::vector<TermRun> runs = group.log.terms();
   for (const LogHole& hole : group.log.holes()) {
     const Term guess = group.log.term_at(hole.first);
-    const bool belied = std::any_of(runs.begin(), runs.end(), [&](const TermRun& run) {
+    const bool is_contradicted = std::any_of(runs.begin(), runs.end(), [&](const TermRun& run) {
       return run.first > hole.first && run.term < guess;
     });
-    if (belied) {
+    if (is_contradicted) {
       cut_before(group, hole.first);
       break;
     }
@@ -604,7 +604,7 @@ bool Recovery::recover_batch(const SegmentBytes& bytes, const FoundBatch& batch,
   if (MUTANT(cut_damaged_synced_record)) {
     synced = false;
   }
-  if (!check.whole() && !synced && !check.rotted) {
+  if (!check.whole() && !synced && !check.is_bit_rot) {
     return false;
   }
   if (batch.head_damaged || batch.tail_damaged || check.repaired) {

@@ -174,7 +174,7 @@ void drive(const Speaker& speaker, Input& input, Replicas& replicas) {
   constexpr Duration kPauses[] = {Duration::millis(1), Duration::millis(100), Duration::seconds(2),
                                   Duration::seconds(61), Duration::seconds(40 * 86'400)};
   if (speaker.service == ServiceId::kMeta && !input.flag()) {
-    replicas.apply(kv::founding_command(3));
+    replicas.apply(kv::bootstrap_command(3));
   }
   for (int steps = 0; steps < 64 && !input.empty(); ++steps) {
     const size_t step = input.below(16);

@@ -45,10 +45,10 @@ void run_lua(Input& input) {
     const std::string reply = rig.run(words);
     std::string_view rest = reply;
     int64_t missing = 1;
-    for (redis::ReplyElement part; missing > 0 && take_part(rest, part); --missing) {
-      missing += part.kind == '%'                       ? 2 * part.number
-                 : part.kind == '*' || part.kind == '~' ? part.number
-                                                        : 0;
+    for (redis::ReplyElement element; missing > 0 && take_part(rest, element); --missing) {
+      missing += element.kind == '%'                          ? 2 * element.number
+                 : element.kind == '*' || element.kind == '~' ? element.number
+                                                              : 0;
     }
     ASSERT(missing == 0 && rest.empty(), "a script has exactly one reply");
     ASSERT(!::testing::Test::HasFailure(), "the replica is equal");

@@ -359,7 +359,7 @@ class LogicalRestorer {
         progress_(progress),
         restored_(restored),
         then_(Stamp::from_millis(static_cast<int64_t>(plan.as_of_ms()))),
-        now_(options.shifts_ends ? then_ : wall_time()) {}
+        now_(options.shifts_ttls ? then_ : wall_time()) {}
 
   Status run();
 
@@ -583,7 +583,7 @@ Status LogicalRestorer::copy_page(Peer& source, const std::string& keyspace, Str
   }
   KeyCounter counter(target);
   AtomicWriter writer(counter, options_.keeps_existing,
-                      options_.shifts_ends ? (wall_time() - then_).millis() : 0, progress_);
+                      options_.shifts_ttls ? (wall_time() - then_).millis() : 0, progress_);
   Status status = read_keys(source, keys, writer);
   if (status.ok()) {
     status = writer.finish();
@@ -744,7 +744,8 @@ queue::Restore LogicalRestorer::restore_of(const queue::ExportPage& page,
 Status LogicalRestorer::copy_jobs(const stream::State& jobs) {
   for (const stream::JobPage::Summary& each : query_of(jobs, stream::List(), then_).jobs) {
     const stream::JobDetails job = query_of(jobs, stream::Info{each.name, each.pool}, then_);
-    const std::string held = "restored from a backup, where it was " + word_for(job.course.state) +
+    const std::string held = "restored from a backup, where it was " +
+                             word_for(job.job_status.state) +
                              "; 'quorate stream resume' runs the job from the beginning";
     const auto submitted = ask(session_, stream::Submit{.job = job.name,
                                                         .script = job.script,

@@ -20,7 +20,7 @@ struct CopyOptions {
   std::optional<std::string> keyspace = {};  // copy only the keys of this keyspace
   std::optional<std::string> prefix = {};    // copy only the keys with this prefix, and no settings
   bool keeps_existing = false;
-  bool shifts_ends = false;  // give keys and messages the TTL that they had left in the backup
+  bool shifts_ttls = false;  // give keys and messages the TTL that they had left in the backup
   bool has_queues = true;
   bool is_same_cluster = false;  // the backup is from the cluster that it is restored into
   uint32_t target_groups = 1;

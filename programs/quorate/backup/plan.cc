@@ -207,13 +207,13 @@ Result<RestorePlan> RestorePlan::of_base(const std::string& path, ReadDepth dept
 // Adds a block to the plan. Returns false if there is a gap between the earlier blocks and this
 // one. Overlapping log blocks are allowed, because after a crash the archiver writes its unsynced
 // entries again.
-bool RestorePlan::add_block(const Block& block, BlockLocation place) {
+bool RestorePlan::add_block(const Block& block, BlockLocation location) {
   if (block.group >= groups()) {
     return false;
   }
   Group& group = groups_[block.group];
   if (block.kind == BlockKind::kSnapshot && block.position == group.snapshot_bytes) {
-    group.snapshot.push_back(place);
+    group.snapshot.push_back(location);
     group.snapshot_bytes += block.count;
     return true;
   }
@@ -221,7 +221,7 @@ bool RestorePlan::add_block(const Block& block, BlockLocation place) {
     return false;
   }
   if (block.position + block.count > group.last_index + 1) {
-    group.log.push_back(place);
+    group.log.push_back(location);
     group.last_index = block.position + block.count - 1;
   }
   return true;
@@ -284,14 +284,14 @@ Status RestorePlan::add_log_file(const std::string& path, std::optional<uint64_t
   }
   files_.push_back(path);
   while (end_.at_ms < until_ms.value_or(UINT64_MAX)) {
-    const BlockLocation place{static_cast<uint32_t>(files_.size() - 1), file->offset()};
+    const BlockLocation location{static_cast<uint32_t>(files_.size() - 1), file->offset()};
     const Result<std::optional<Block>> block = file->next(depth);
     if (!block.ok() || !block->has_value()) {
       return block.status();
     }
-    progress.add(file->offset() - place.offset);
+    progress.add(file->offset() - location.offset);
     if ((*block)->kind != BlockKind::kMark) {
-      if (!add_block(**block, place)) {
+      if (!add_block(**block, location)) {
         return gap;
       }
       continue;

@@ -99,7 +99,7 @@ class RestorePlan {
   [[nodiscard]] static Result<RestorePlan> make_for_time(const Archive& archive,
                                                          std::optional<uint64_t> at_ms,
                                                          ProgressReporter& progress);
-  [[nodiscard]] bool add_block(const Block& block, BlockLocation place);
+  [[nodiscard]] bool add_block(const Block& block, BlockLocation location);
   [[nodiscard]] Status add_log_file(const std::string& path, std::optional<uint64_t> until_ms,
                                     ReadDepth depth, ProgressReporter& progress);
   [[nodiscard]] Status stop_at_revisions(const RestorePoint& point, const std::string& keyspace,

@@ -309,7 +309,7 @@ std::string why_copied(const FileHeader& backup, const CopyOptions& options) {
            " and cluster.partitions = " + std::to_string(backup.partitions) +
            ", unlike this cluster";
   }
-  if (options.shifts_ends) {
+  if (options.shifts_ttls) {
     return "--shift-ttls was given";
   }
   if (options.has_queues) {
@@ -437,7 +437,7 @@ ExitCode restore(Session& session) {
   CopyOptions options{.keyspace = arguments.value("--keyspace"),
                       .prefix = arguments.value("--prefix"),
                       .keeps_existing = arguments.has("--prefix") && !arguments.has("--force"),
-                      .shifts_ends = arguments.has("--shift-ttls"),
+                      .shifts_ttls = arguments.has("--shift-ttls"),
                       .has_queues = !arguments.has("--no-queues")};
   const std::string keyspace = options.keyspace.value_or(std::string(kv::kDefaultKeyspace));
   if (options.prefix.has_value()) {

@@ -309,7 +309,7 @@ void Run::end_program(const ProcessState& state, const Event& event) {
 
 // Handles the tests that have no result because their GoogleTest process exited early. The crash is
 // blamed on the test that was running, or on the next test if none was running. That test fails,
-// unless deserves_another_run() grants it a rerun in its own process. The others are rescheduled.
+// unless should_rerun() grants it a rerun in its own process. The others are rescheduled.
 void Run::lose_program_tests(const ProcessState& state, const Event& event) {
   std::optional<RecordId> suspect = state.current;
   for (size_t at = 0; at < state.process.tests.size(); ++at) {
@@ -321,7 +321,7 @@ void Run::lose_program_tests(const ProcessState& state, const Event& event) {
     suspect = suspect.value_or(record_id);
     if (suspect != record_id || is_interrupted_) {
       schedule_.repeat(test, false);
-    } else if (deserves_another_run(state, test, event)) {
+    } else if (should_rerun(state, test, event)) {
       schedule_.repeat(test, true);
     } else if (state.current == record_id) {
       close_test(state, test,
@@ -340,7 +340,7 @@ void Run::lose_program_tests(const ProcessState& state, const Event& event) {
 // - The test shared its process with others, and had not started yet.
 // - The test comes from CTest, which gives each test its own process, but here it shared a process.
 //   Another test may have caused the crash. A timeout does not count as a crash in this case.
-bool Run::deserves_another_run(const ProcessState& state, TestId id, const Event& event) {
+bool Run::should_rerun(const ProcessState& state, TestId id, const Event& event) {
   TestState& entry = tests_[id];
   if (event.ending.signal == kKillSignal && !event.ending.timed_out && !entry.was_killed) {
     entry.was_killed = true;
@@ -414,7 +414,7 @@ void Run::lose_file_tests(ProcessState& state, const Event& event) {
     }
     if (state.current != record_id) {
       left.push_back(name);
-    } else if (deserves_another_run(state, state.process.tests.front(), event)) {
+    } else if (should_rerun(state, state.process.tests.front(), event)) {
       repeat_in_file(state.process.tests.front(), {name}, true);
     } else {
       close_in_file(state, record_id,

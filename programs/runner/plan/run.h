@@ -163,7 +163,7 @@ class Run final : public Progress {
   void report_in_suite(ProcessState& state, const std::string& name, const Event& event);
   void close_in_suite(ProcessState& state);
   void repeat_in_file(TestId test, std::vector<std::string> names, bool was_killed);
-  [[nodiscard]] bool deserves_another_run(const ProcessState& state, TestId id, const Event& event);
+  [[nodiscard]] bool should_rerun(const ProcessState& state, TestId id, const Event& event);
   void close_test(const ProcessState& state, TestId id, AttemptReport report, Instant now);
   void close_in_file(const ProcessState& state, RecordId record_id, AttemptReport report,
                      Instant now);

@@ -68,9 +68,9 @@ std::optional<TestId> Schedule::find_cycle() const {
   }
   size_t ended = 0;
   for (; ended < free.size(); ++ended) {
-    for (const Dependent& follower : followers_[free[ended]]) {
-      if (--open[follower.id] == 0) {
-        free.push_back(follower.id);
+    for (const Dependent& dependent : followers_[free[ended]]) {
+      if (--open[dependent.id] == 0) {
+        free.push_back(dependent.id);
       }
     }
   }
@@ -222,18 +222,18 @@ void Schedule::finish(TestId id, bool succeeded) {
     release(id);
   }
   entries_[id].state = State::kEnded;
-  for (const Dependent& follower : followers_[id]) {
-    Entry& entry = entries_[follower.id];
-    entry.is_blocked = entry.is_blocked || (follower.needs_success && !succeeded);
+  for (const Dependent& dependent : followers_[id]) {
+    Entry& entry = entries_[dependent.id];
+    entry.is_blocked = entry.is_blocked || (dependent.needs_success && !succeeded);
     if (--entry.open > 0) {
       continue;
     }
     if (entry.is_blocked) {
       --waiting_;
       expected_left_ = expected_left_ - entry.expected;
-      blocked_.push_back(follower.id);
+      blocked_.push_back(dependent.id);
     } else {
-      make_ready(follower.id);
+      make_ready(dependent.id);
     }
   }
 }

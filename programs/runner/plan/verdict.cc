@@ -130,18 +130,19 @@ void judge(const VerdictRules& rules, const ProcessExit& ending, AttemptReport& 
   report.message = failed ? why : "it passed, but WILL_FAIL expects a failure";
 }
 
-AttemptReport report_of_crash(AttemptReport said, const ProcessExit& ending, Duration duration) {
+AttemptReport report_of_crash(AttemptReport response, const ProcessExit& ending,
+                              Duration duration) {
   if (ending.timed_out) {
-    said.outcome = Outcome::kTimedOut;
-    // If `said` already has a failure, keep it: it explains why the process did not start.
-  } else if (!is_failure(said.outcome)) {
-    said.outcome = Outcome::kCrashed;
+    response.outcome = Outcome::kTimedOut;
+    // If `response` already has a failure, keep it: it explains why the process did not start.
+  } else if (!is_failure(response.outcome)) {
+    response.outcome = Outcome::kCrashed;
   }
-  said.duration = duration;
-  if (said.message.empty()) {
-    said.message = "its process ended with " + describe(ending);
+  response.duration = duration;
+  if (response.message.empty()) {
+    response.message = "its process ended with " + describe(ending);
   }
-  return said;
+  return response;
 }
 
 Environment environment_of(const Command& command, const Environment& inherited) {

@@ -29,9 +29,10 @@ struct ProcessExit {
 // overrides the exit code.
 void judge(const VerdictRules& rules, const ProcessExit& ending, AttemptReport& report);
 
-// Returns the failure report for a test whose process exited before the test had a result. `said`
-// is what is known so far. A message in it, such as why the process could not start, is kept.
-[[nodiscard]] AttemptReport report_of_crash(AttemptReport said, const ProcessExit& ending,
+// Returns the failure report for a test whose process exited before the test had a result.
+// `response` is what is known so far. A message in it, such as why the process could not start, is
+// kept.
+[[nodiscard]] AttemptReport report_of_crash(AttemptReport response, const ProcessExit& ending,
                                             Duration duration);
 
 // The prefix of the error message for a program that cannot be executed. Clients check for this

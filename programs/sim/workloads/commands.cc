@@ -295,7 +295,7 @@ std::string RedisWorkload::check() {
   for (uint32_t key = 0; key < kNumberKeys; ++key) {
     const Verdict verdict = check_linearizable(histories_[key]);
     if (verdict.kind != Verdict::Kind::kLinearizable) {
-      return names_[key] + ": " + verdict.story;
+      return names_[key] + ": " + verdict.explanation;
     }
   }
   return "";

@@ -117,13 +117,13 @@ class TaskWorkload final : public Workload {
   [[nodiscard]] bool is_registered(const Worker& worker) const;
   void stop_process(Worker& worker, const Attempt& attempt);
   void confirm_stop(const Worker& worker, const Attempt& attempt);
-  void beat(Worker& worker);
-  void on_beat(Worker& worker, Instant sent, const Result<service::task::HeartbeatResult>& beaten,
-               Index at);
+  void send_heartbeat(Worker& worker);
+  void on_heartbeat(Worker& worker, Instant sent,
+                    const Result<service::task::HeartbeatResult>& heartbeat_result, Index at);
   void check_living(const Worker& worker, const std::vector<Attempt>& living, Index at);
   void finish(Worker& worker, const Attempt& attempt);
   void report(Worker& worker);
-  void on_fate(const AttemptKey& attempt, service::task::Disposition fate, Index at);
+  void on_disposition(const AttemptKey& attempt, service::task::Disposition disposition, Index at);
   // Exempts the worker's attempts from the checks that assume it still owns their tasks, because
   // the cluster may have given those tasks to other workers.
   void doubt(const Worker& worker);

@@ -18,11 +18,11 @@ namespace lock = service::lock;
 // ";", happen one second apart, and use domain 2. An event is one of:
 //   OWNER TOKEN LOCK...   a grant; the prefix "r:" marks a shared lock, "p:" permits
 //   OWNER lost SECONDS    a request sent SECONDS ago reports that the owner's lease is lost
-TokenChecker::Kind tell(const std::string& story) {
+TokenChecker::Kind tell(const std::string& explanation) {
   TokenChecker given;
   TokenChecker::Kind last = TokenChecker::Kind::kNew;
   Instant now;
-  std::istringstream lines(story);
+  std::istringstream lines(explanation);
   for (std::string line; std::getline(lines, line, ';');) {
     now = now + Duration::seconds(1);
     std::istringstream words(line);
@@ -53,7 +53,7 @@ TokenChecker::Kind tell(const std::string& story) {
 
 struct GivenRow {
   const char* name;
-  const char* story;
+  const char* explanation;
   TokenChecker::Kind kind;
 };
 
@@ -95,12 +95,12 @@ const GivenRow kGivenRows[] = {
 
 TEST(token_checker, tokens_are_classified_as_new_reentered_or_granted_twice) {
   for (const GivenRow& row : kGivenRows) {
-    EXPECT_EQ(tell(row.story), row.kind) << row.name;
+    EXPECT_EQ(tell(row.explanation), row.kind) << row.name;
   }
 }
 
 TEST(token_checker, an_owner_reenters_its_held_locks_and_gets_a_new_token_for_the_rest) {
-  const auto story = [](bool is_lost, bool is_taken) {
+  const auto explanation = [](bool is_lost, bool is_taken) {
     TokenChecker given;
     lock::Acquire asked{.who = {lock::DomainId(2), "a"}, .items = {{.name = "x"}}};
     EXPECT_EQ(given.note(GroupId(1), asked, Token(1), Instant()), kNew);
@@ -116,9 +116,9 @@ TEST(token_checker, an_owner_reenters_its_held_locks_and_gets_a_new_token_for_th
     EXPECT_FALSE(given.was_entered(asked, asked.items[1], Token(3)));
     return given.was_entered(asked, asked.items[0], Token(3));
   };
-  EXPECT_TRUE(story(false, false));
-  EXPECT_FALSE(story(true, false));
-  EXPECT_FALSE(story(false, true));
+  EXPECT_TRUE(explanation(false, false));
+  EXPECT_FALSE(explanation(true, false));
+  EXPECT_FALSE(explanation(false, true));
 }
 
 TEST(token_checker, groups_have_tokens_of_their_own) {

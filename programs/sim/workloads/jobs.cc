@@ -74,7 +74,7 @@ void StreamWorkload::submit() {
   job.pool = kJobPools[prng_.below(std::size(kJobPools))];
   job.length = 1 + prng_.below(12);
   job.is_slow = prng_.bernoulli(1, 5);
-  job.is_hopeless = prng_.bernoulli(1, 8);
+  job.is_fatal = prng_.bernoulli(1, 8);
   const std::string script = std::to_string(number);
   via->api().call(
       stream::Submit{.job = job.name, .script = script, .pool = job.pool, .failures_max = 1'000},
@@ -215,19 +215,20 @@ void StreamWorkload::beat(Worker& worker) {
     return;
   }
   const HeartbeatTimes beat{.sent = world_.now(), .heard = worker.heard};
-  via->api().call(stream::Heartbeat{worker.name, worker.pool}, {.timeout = kRepeat},
-                  [this, &worker, life = worker.life, beat](
-                      const Result<stream::HeartbeatResult>& beaten, const state::AnswerOrigin&) {
-                    if (world_.alive(life) && !world_.paused(life)) {
-                      on_beat(worker, beat, beaten);
-                    }
-                  });
+  via->api().call(
+      stream::Heartbeat{worker.name, worker.pool}, {.timeout = kRepeat},
+      [this, &worker, life = worker.life, beat](
+          const Result<stream::HeartbeatResult>& heartbeat_result, const state::AnswerOrigin&) {
+        if (world_.alive(life) && !world_.paused(life)) {
+          on_heartbeat(worker, beat, heartbeat_result);
+        }
+      });
 }
 
-void StreamWorkload::on_beat(Worker& worker, const HeartbeatTimes& beat,
-                             const Result<stream::HeartbeatResult>& beaten) {
-  if (!beaten.ok()) {
-    if (beaten.status().code() != Code::kNotFound) {
+void StreamWorkload::on_heartbeat(Worker& worker, const HeartbeatTimes& beat,
+                                  const Result<stream::HeartbeatResult>& heartbeat_result) {
+  if (!heartbeat_result.ok()) {
+    if (heartbeat_result.status().code() != Code::kNotFound) {
       return;
     }
     if (beat.heard != Instant() && world_.now() + kLeaseMargin < beat.heard + worker.lease) {
@@ -241,7 +242,7 @@ void StreamWorkload::on_beat(Worker& worker, const HeartbeatTimes& beat,
   }
   worker.heard = std::max(worker.heard, beat.sent);
   std::map<Token, Instant> missing;
-  for (const stream::HeartbeatResult::Job& job : beaten->jobs) {
+  for (const stream::HeartbeatResult::Job& job : heartbeat_result->jobs) {
     if (worker.attempts.contains(job.token)) {
       continue;
     }
@@ -258,7 +259,7 @@ void StreamWorkload::on_beat(Worker& worker, const HeartbeatTimes& beat,
   worker.missing = std::move(missing);
   std::erase_if(worker.attempts, [&](const auto& one) {
     return one.second.since < beat.sent &&
-           std::none_of(beaten->jobs.begin(), beaten->jobs.end(),
+           std::none_of(heartbeat_result->jobs.begin(), heartbeat_result->jobs.end(),
                         [&one](const auto& job) { return job.token == one.first; });
   });
 }
@@ -283,8 +284,8 @@ void StreamWorkload::work(Worker& worker, Token token) {
     return;
   }
   Job& job = jobs_.at(attempt->second.job);
-  if (job.is_hopeless) {
-    end(worker, token, AttemptOutcome::kHopeless);
+  if (job.is_fatal) {
+    end(worker, token, AttemptOutcome::kFatal);
   } else if (attempt->second.complete >= job.length) {
     end(worker, token, AttemptOutcome::kFinished);
   } else if (job.failures < kFailuresPerJobMax && prng_.bernoulli(1, 20)) {
@@ -423,8 +424,8 @@ std::string StreamWorkload::active() {
     }
     const stream::Answer answer = state->query(stream::List{}, here.now);
     for (const stream::JobPage::Summary& job : std::get<stream::JobPage>(answer).jobs) {
-      if (stream::is_active(job.course.state)) {
-        const auto number = static_cast<size_t>(job.course.state);
+      if (stream::is_active(job.job_status.state)) {
+        const auto number = static_cast<size_t>(job.job_status.state);
         return std::string(job.name) + " is " +
                std::string(verb::kNamesOf<stream::JobState>[number]);
       }

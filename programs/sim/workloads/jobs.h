@@ -58,7 +58,7 @@ class StreamWorkload final : public Workload {
     std::string_view pool = {};
     uint64_t length = 0;   // the job finishes after this many checkpoints
     bool is_slow = false;  // the time between checkpoints is longer than a lease
-    bool is_hopeless = false;
+    bool is_fatal = false;
     bool is_submitted = false;    // the submission was acknowledged
     bool may_have_ended = false;  // a request to cancel or end the job has been sent
     uint64_t failures = 0;
@@ -98,8 +98,8 @@ class StreamWorkload final : public Workload {
   void request_jobs(Worker& worker);
   void on_taken(Worker& worker, const service::stream::LeasedJobs& taken);
   void beat(Worker& worker);
-  void on_beat(Worker& worker, const HeartbeatTimes& beat,
-               const Result<service::stream::HeartbeatResult>& beaten);
+  void on_heartbeat(Worker& worker, const HeartbeatTimes& beat,
+                    const Result<service::stream::HeartbeatResult>& heartbeat_result);
   void work(Worker& worker, Token token);
   void complete(Worker& worker, Token token, uint64_t number);
   void end(Worker& worker, Token token, service::stream::AttemptOutcome outcome);

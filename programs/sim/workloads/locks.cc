@@ -32,17 +32,18 @@ void FencingChecker::on_written(const LockKey& lock, Token token, Revision revis
   const auto here = written.emplace(revision, token).first;
   const bool follows = here == written.begin() || std::prev(here)->second <= token;
   const bool leads = std::next(here) == written.end() || token <= std::next(here)->second;
-  if ((!follows || !leads) && complaint_.empty()) {
-    complaint_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
-                 " was accepted out of order, at revision " + std::to_string(revision.value());
+  if ((!follows || !leads) && first_violation_.empty()) {
+    first_violation_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
+                       " was accepted out of order, at revision " +
+                       std::to_string(revision.value());
   }
 }
 
 void FencingChecker::on_refused(const LockKey& lock, Token token) {
   world_.count("lock_fenced_off");
-  if (token >= resources_[lock].sent && complaint_.empty()) {
-    complaint_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
-                 " was rejected although no newer token was used for that lock";
+  if (token >= resources_[lock].sent && first_violation_.empty()) {
+    first_violation_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
+                       " was rejected although no newer token was used for that lock";
   }
 }
 
@@ -159,7 +160,7 @@ void LockWorkload::start() {
 void LockWorkload::rest(Client& client) {
   client.resting = true;
   client.held.clear();
-  client.parted.clear();
+  client.released_keys.clear();
   client.valid.clear();
   ++client.session;
   ++client.step;
@@ -177,7 +178,7 @@ void LockWorkload::begin(Client& client) {
   client.steps_left = static_cast<int>(prng_.between(1, 4));
   client.silent = false;
   client.node = cluster_.any_entry_node(prng_);
-  beat(client, client.session);
+  send_heartbeat(client, client.session);
   step(client);
 }
 
@@ -193,11 +194,11 @@ LockFrontend* LockWorkload::frontend(Client& client) {
 
 // ---- leases ------------------------------------------------------------------------------------
 
-void LockWorkload::beat(Client& client, uint64_t session) {
+void LockWorkload::send_heartbeat(Client& client, uint64_t session) {
   if (client.session != session || client.resting || client.silent) {
     return;
   }
-  world_.after(client.lease / 4, [this, &client, session] { beat(client, session); });
+  world_.after(client.lease / 4, [this, &client, session] { send_heartbeat(client, session); });
   LockFrontend* const via = frontend(client);
   for (const auto& [domain, until] : client.valid) {
     if (via == nullptr) {
@@ -207,13 +208,14 @@ void LockWorkload::beat(Client& client, uint64_t session) {
                     [this, &client, session, domain = domain, sent = world_.now()](
                         const Result<lock::OwnerLease>& answer, const state::AnswerOrigin&) {
                       if (client.session == session) {
-                        on_beat(client, domain, sent, answer.status());
+                        on_heartbeat(client, domain, sent, answer.status());
                       }
                     });
   }
 }
 
-void LockWorkload::on_beat(Client& client, uint32_t domain, Instant sent, const Status& status) {
+void LockWorkload::on_heartbeat(Client& client, uint32_t domain, Instant sent,
+                                const Status& status) {
   if (!status.ok() && status.code() != Code::kLeaseLost) {
     return;
   }
@@ -319,7 +321,7 @@ void LockWorkload::part_with_one(Client& client) {
   const lock::OwnerRef who{lock::DomainId(held.key.first), client.owner};
   const uint64_t step = ++client.step;
   client.held.erase(client.held.begin() + static_cast<std::ptrdiff_t>(at));
-  client.parted.insert(held.key);
+  client.released_keys.insert(held.key);
   via->api().call(
       lock::Release{who, held.key.second, 0, held.token}, {.timeout = Duration::seconds(1)},
       [this, &client, step](const Result<lock::ReleaseResult>& answer, const state::AnswerOrigin&) {
@@ -377,7 +379,7 @@ void LockWorkload::choose(Client& client) {
       name = "lock-" + std::to_string(prng_.below(plan.locks));
     }
     const bool is_had =
-        client.parted.contains(LockKey(domain, name)) ||
+        client.released_keys.contains(LockKey(domain, name)) ||
         std::any_of(client.held.begin(), client.held.end(),
                     [&](const HeldLock& held) { return held.key == LockKey(domain, name); });
     if (!is_had &&
@@ -411,7 +413,7 @@ void LockWorkload::ask(Client& client, Duration wait) {
   client.floors.clear();
   const uint32_t domain = client.asked.who.domain.value();
   for (const std::string& name : client.names) {
-    client.floors[LockKey(domain, name)] = told_[LockKey(domain, name)].greatest;
+    client.floors[LockKey(domain, name)] = told_[LockKey(domain, name)].largest;
   }
   client.valid.try_emplace(domain, Instant());
   client.asked.wait = wait;
@@ -481,8 +483,8 @@ void LockWorkload::granted(Client& client, Token token) {
     if (is_first && token <= client.floors[key]) {
       complain(client.owner + " got a token for " + key.second + " that is not the newest");
     }
-    Token& greatest = told_[key].greatest;
-    greatest = std::max(greatest, token);
+    Token& largest = told_[key].largest;
+    largest = std::max(largest, token);
     std::erase_if(client.held, [&](const HeldLock& held) { return held.key == key; });
     client.held.push_back({key, item.mode, token, world_.now()});
     check_belief(client, client.held.back());
@@ -717,15 +719,15 @@ std::vector<DeadlockOracle> LockWorkload::waits_by_domain() {
 }
 
 void LockWorkload::check_waits() {
-  if (!fenced_.complaint().empty()) {
-    complain(fenced_.complaint());
+  if (!fenced_.first_violation().empty()) {
+    complain(fenced_.first_violation());
   }
   DeadlockOracle all;
   for (const DeadlockOracle& waits : waits_by_domain()) {
     check_domain(waits);
     all.join(waits);
   }
-  check_cycles(all.in_circles());
+  check_cycles(all.in_cycles());
   world_.after(kWaitCheckInterval, [this] { check_waits(); });
 }
 

@@ -68,7 +68,7 @@ class FencingChecker {
   // `token`. The token comes from an exclusive grant, which may have expired since.
   void write(LockFrontend& via, const LockKey& lock, Token token);
   // Returns the first violation, or "".
-  [[nodiscard]] const std::string& complaint() const { return complaint_; }
+  [[nodiscard]] const std::string& first_violation() const { return first_violation_; }
 
  private:
   struct FencedResource {
@@ -81,7 +81,7 @@ class FencingChecker {
 
   World& world_;
   std::map<LockKey, FencedResource> resources_;
-  std::string complaint_;
+  std::string first_violation_;
 };
 
 // Checks that no fencing token is granted twice, by recording each token that a client
@@ -164,7 +164,8 @@ class LockWorkload final : public Workload {
     bool resting = true;
     std::map<uint32_t, Instant> valid;  // until when the client relies on its lease, by domain
     std::vector<HeldLock> held;
-    std::set<LockKey> parted;  // locks that this session has released and will not request again
+    std::set<LockKey>
+        released_keys;  // locks that this session has released and will not request again
     // The acquire or upgrade request that is in progress.
     service::lock::Acquire asked;
     std::vector<std::string> names;  // owns the strings that `asked` points to
@@ -180,13 +181,13 @@ class LockWorkload final : public Workload {
     std::vector<std::pair<uint32_t, Token>> overtakers;
   };
   struct ObservedTokens {
-    Token greatest;
+    Token largest;
   };
 
   void rest(Client& client);
   void begin(Client& client);
-  void beat(Client& client, uint64_t session);
-  void on_beat(Client& client, uint32_t domain, Instant sent, const Status& status);
+  void send_heartbeat(Client& client, uint64_t session);
+  void on_heartbeat(Client& client, uint32_t domain, Instant sent, const Status& status);
   void renew(Client& client, uint32_t domain, Instant sent);
   void check_lease(const Client& client, uint32_t domain, Instant sent);
   void step(Client& client);

@@ -224,15 +224,15 @@ void QueueWorkload::ack_or_nack(const LeasedMessage& taken) {
     return;
   }
   const std::string_view name = kNames[messages_.at(taken.message).queue];
-  const auto unheard = [](const Result<queue::SettleResult>&, const state::AnswerOrigin&) {};
+  const auto undelivered = [](const Result<queue::SettleResult>&, const state::AnswerOrigin&) {};
   if (choice == 1) {
     Duration delay;
     if (prng_.bernoulli(1, 2)) {
       delay = Duration::millis(100);
     }
-    via->api().call(queue::Nack{name, {taken.receipt}, delay, false}, {}, unheard);
+    via->api().call(queue::Nack{name, {taken.receipt}, delay, false}, {}, undelivered);
   } else {
-    via->api().call(queue::Extend{name, {taken.receipt}, Duration::seconds(1)}, {}, unheard);
+    via->api().call(queue::Extend{name, {taken.receipt}, Duration::seconds(1)}, {}, undelivered);
     world_.after(Duration::millis(500), [this, taken] { ack_or_nack(taken); });
   }
 }
@@ -287,10 +287,11 @@ void QueueWorkload::redrive() {
   world_.after(Duration::seconds(1), [this] { redrive(); });
   NodeId node;
   if (QueueFrontend* const via = any_frontend<QueueFrontend>(node)) {
-    const auto unheard = [](const Result<queue::ConfigureResult>&, const state::AnswerOrigin&) {};
+    const auto undelivered = [](const Result<queue::ConfigureResult>&, const state::AnswerOrigin&) {
+    };
     via->api().call(queue::Configure{.queue = kNames[kStrict], .deliveries_max = kDeliveriesMax},
-                    {}, unheard);
-    via->api().call(queue::Configure{.queue = kNames[0], .deliveries_max = 0}, {}, unheard);
+                    {}, undelivered);
+    via->api().call(queue::Configure{.queue = kNames[0], .deliveries_max = 0}, {}, undelivered);
     via->api().call(
         queue::Configure{.queue = kNames[kSpread], .deliveries_max = 0, .partitions = kPartitions},
         {}, [this](const Result<queue::ConfigureResult>& done, const state::AnswerOrigin&) {

@@ -31,22 +31,22 @@ class RedisFrontend final : public Frontend,
                             private resp::Topology,
                             private listener::Authenticator {
  public:
-  explicit RedisFrontend(const Dependencies& parts)
-      : node_(parts.node),
+  explicit RedisFrontend(const Dependencies& deps)
+      : node_(deps.node),
         kv_(node_),
         keyspaces_(kv_, node_),
-        frontend_({.loop = listener::EventLoop(parts.timer),
+        frontend_({.loop = listener::EventLoop(deps.timer),
                    .clock = node_.clock(),
-                   .timer = parts.timer,
+                   .timer = deps.timer,
                    .kv = kv_,
                    .keyspaces = keyspaces_,
                    .services = {},
                    .topology = *this,
                    .commands = simulated_commands(),
                    .metrics = nullptr},
-                  options_of(parts)) {
+                  options_of(deps)) {
     std::vector<GroupId> groups;
-    for (uint32_t number = 1; number <= parts.plan.groups; ++number) {
+    for (uint32_t number = 1; number <= deps.plan.groups; ++number) {
       groups.emplace_back(number);
     }
     kv_.define({}, groups);
@@ -56,16 +56,16 @@ class RedisFrontend final : public Frontend,
   [[nodiscard]] resp::Server& server() { return frontend_.server(); }
 
  private:
-  resp::Frontend::Options options_of(const Dependencies& parts) {
+  resp::Frontend::Options options_of(const Dependencies& deps) {
     resp::Frontend::Options options;
-    options.process = parts.life.value();
-    options.gate = controls_access(parts.plan) ? this : nullptr;
-    options.server.at_end_of_turn = [&timer = parts.timer](UniqueFunction<void()> callback) {
+    options.process = deps.life.value();
+    options.gate = controls_access(deps.plan) ? this : nullptr;
+    options.server.at_end_of_turn = [&timer = deps.timer](UniqueFunction<void()> callback) {
       timer.defer(std::move(callback));
     };
     // Give half of the simulated server processes a tiny output buffer, so that a slow client
     // causes backpressure after a few replies.
-    if (parts.life.value() % 2 == 0) {
+    if (deps.life.value() % 2 == 0) {
       options.server.unread_bytes_max = 512;
     }
     return options;
@@ -97,8 +97,8 @@ class RedisFrontend final : public Frontend,
 
 }  // namespace
 
-std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Dependencies& parts) {
-  return std::make_unique<RedisFrontend>(parts);
+std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Dependencies& deps) {
+  return std::make_unique<RedisFrontend>(deps);
 }
 
 // ---- replies and keys ---------------------------------------------------------------------------

@@ -44,7 +44,7 @@ struct RedisReply {
 inline constexpr std::string_view kGuest = "guest";
 
 // Creates the Redis protocol server (resp::Frontend) of one simulated process.
-[[nodiscard]] std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Dependencies& parts);
+[[nodiscard]] std::unique_ptr<Frontend> open_redis_frontend(const Frontend::Dependencies& deps);
 
 class RedisConnection : public std::enable_shared_from_this<RedisConnection> {
  public:

@@ -540,7 +540,7 @@ std::string RegisterWorkload::check() {
     const Verdict verdict = check_linearizable(histories_[key]);
     if (verdict.kind == Verdict::Kind::kViolated) {
       return "register " + std::to_string(key) + " of group " +
-             std::to_string(group_of(key).value()) + ": " + verdict.story;
+             std::to_string(group_of(key).value()) + ": " + verdict.explanation;
     }
     if (verdict.kind == Verdict::Kind::kUndecided) {
       ++undecided_;

@@ -37,8 +37,8 @@ void add_keys(const SimulationPlan& plan, state::SpillDisk&, state::Registry& re
 }
 
 template <class D>
-std::unique_ptr<Frontend> open_frontend(const Frontend::Dependencies& parts) {
-  return std::make_unique<D>(parts.node);
+std::unique_ptr<Frontend> open_frontend(const Frontend::Dependencies& deps) {
+  return std::make_unique<D>(deps.node);
 }
 
 constexpr SimulatedService kSimulated[] = {

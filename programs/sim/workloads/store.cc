@@ -462,7 +462,7 @@ void KvWorkload::find(Client& client, kv::Api& api) {
 // ---- watches -----------------------------------------------------------------------------------
 
 void KvWorkload::follow(Watcher& watcher) {
-  const bool is_lost = watcher.ear == nullptr || watcher.ear->has_left() ||
+  const bool is_lost = watcher.watcher_sink == nullptr || watcher.watcher_sink->has_left() ||
                        cluster_.life(watcher.node) != watcher.life ||
                        cluster_.is_paused(watcher.node);
   if (is_lost || (!stopped_ && prng_.bernoulli(1, 60))) {
@@ -472,9 +472,9 @@ void KvWorkload::follow(Watcher& watcher) {
 }
 
 void KvWorkload::open(Watcher& watcher) {
-  if (watcher.ear != nullptr) {
-    watcher.ear->leave();
-    watcher.ear.reset();
+  if (watcher.watcher_sink != nullptr) {
+    watcher.watcher_sink->leave();
+    watcher.watcher_sink.reset();
   }
   watcher.node = cluster_.any_entry_node(prng_);
   watcher.life = cluster_.life(watcher.node);
@@ -482,10 +482,10 @@ void KvWorkload::open(Watcher& watcher) {
   if (frontend == nullptr || cluster_.is_paused(watcher.node)) {
     return;
   }
-  watcher.ear = std::make_shared<WatcherSink>(*this, watcher);
-  world_.after(watcher.life, Duration(), [this, &watcher, ear = watcher.ear] {
+  watcher.watcher_sink = std::make_shared<WatcherSink>(*this, watcher);
+  world_.after(watcher.life, Duration(), [this, &watcher, watcher_sink = watcher.watcher_sink] {
     KvFrontend* const open = cluster_.frontend<KvFrontend>(watcher.node);
-    if (ear->has_left() || open == nullptr) {
+    if (watcher_sink->has_left() || open == nullptr) {
       return;
     }
     kv::Watches::WatchSpec spec{.keyspace = keyspace_of(watcher.group), .prefix = watcher.prefix};
@@ -493,7 +493,7 @@ void KvWorkload::open(Watcher& watcher) {
       world_.count("store_watch_resumed");
       spec.after.push_back({watcher.group, Revision(watcher.watched.through)});
     }
-    open->watches().start(std::move(spec), ear);
+    open->watches().start(std::move(spec), watcher_sink);
   });
 }
 

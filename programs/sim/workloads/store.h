@@ -51,7 +51,7 @@ class KvWorkload final : public Workload {
     std::string prefix;
     NodeId node;
     IncarnationId life;
-    std::shared_ptr<WatcherSink> ear;
+    std::shared_ptr<WatcherSink> watcher_sink;
     bool started = false;  // the watch has a revision from which it can resume
     KvChecker::ObservedWatch watched;
   };

@@ -127,9 +127,9 @@ std::string KvChecker::happen(CheckContext& it, uint64_t revision) const {
   if (before != it.keys.end()) {
     const StoreValue& old = value_of(before->second.value);
     if (old.owner) {
-      for (OwnershipRange& tenure : it.tenures[*old.owner]) {
-        if (tenure.key == event.key) {
-          tenure.end = std::min(tenure.end, revision);
+      for (OwnershipRange& range : it.ownerships[*old.owner]) {
+        if (range.key == event.key) {
+          range.end = std::min(range.end, revision);
         }
       }
     }
@@ -141,7 +141,7 @@ std::string KvChecker::happen(CheckContext& it, uint64_t revision) const {
   std::string why = judge_put(it, revision);
   const StoreValue& value = value_of(event.value);
   if (value.owner) {
-    it.tenures[*value.owner].push_back({.key = event.key, .begin = revision});
+    it.ownerships[*value.owner].push_back({.key = event.key, .begin = revision});
   }
   it.keys[event.key] = {event.value, event.expires, life_of(event), revision};
   return why;
@@ -258,10 +258,10 @@ std::string KvChecker::judge(const CheckContext& it, const UniqueViolation& refu
   // sent before learn() sees the entry's changes.
   const auto seen = it.truth.revisions.lower_bound(refusal.entry);
   const uint64_t last = seen == it.truth.revisions.end() ? it.truth.events.size() : seen->second;
-  const auto held = it.tenures.find(refusal.owner);
-  if (held != it.tenures.end()) {
-    for (const OwnershipRange& tenure : held->second) {
-      if (tenure.key != refusal.key && tenure.begin <= last && tenure.end > refusal.floor) {
+  const auto held = it.ownerships.find(refusal.owner);
+  if (held != it.ownerships.end()) {
+    for (const OwnershipRange& range : held->second) {
+      if (range.key != refusal.key && range.begin <= last && range.end > refusal.floor) {
         return "";
       }
     }

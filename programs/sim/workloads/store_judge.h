@@ -146,7 +146,7 @@ class KvChecker {
     const CommittedHistory& truth;
     const Group& group;
     Keys keys;
-    std::map<uint64_t, std::vector<OwnershipRange>> tenures;
+    std::map<uint64_t, std::vector<OwnershipRange>> ownerships;
   };
 
   [[nodiscard]] std::string judge(const CommittedHistory& truth, const Group& group) const;

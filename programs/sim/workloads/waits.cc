@@ -84,7 +84,7 @@ std::set<std::string> DeadlockOracle::stuck() const {
   return stuck;
 }
 
-std::set<std::string> DeadlockOracle::in_circles() const {
+std::set<std::string> DeadlockOracle::in_cycles() const {
   const std::set<std::string> stuck = this->stuck();
   std::map<std::string, std::set<std::string>> before;
   for (const auto& [who, keys] : waits_) {

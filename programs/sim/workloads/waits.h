@@ -41,7 +41,7 @@ class DeadlockOracle {
   // The owners that can never continue.
   [[nodiscard]] std::set<std::string> stuck() const;
   // The stuck owners that are part of a cycle. The other stuck owners wait for one of these.
-  [[nodiscard]] std::set<std::string> in_circles() const;
+  [[nodiscard]] std::set<std::string> in_cycles() const;
 
  private:
   struct LockRequest {

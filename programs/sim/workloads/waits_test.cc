@@ -16,11 +16,11 @@ namespace lock = service::lock;
 // Parses locks of the form "DOMAIN NAME HOLDER... | WAITER...", separated by ";". An owner may have
 // a prefix: "r:" for shared mode, "u:" for an upgrade, or "2:" if it holds or wants two of the
 // three permits.
-DeadlockOracle read(const std::string& story) {
+DeadlockOracle read(const std::string& explanation) {
   DeadlockOracle waits;
   std::vector<std::string> owners;
   owners.reserve(100);  // the locks hold views into these strings
-  std::istringstream lines(story);
+  std::istringstream lines(explanation);
   for (std::string line; std::getline(lines, line, ';');) {
     std::istringstream words(line);
     uint32_t domain = 0;
@@ -64,9 +64,9 @@ std::string text_of(const std::set<std::string>& names) {
 
 struct WaitsRow {
   const char* title;
-  const char* story;
+  const char* explanation;
   const char* stuck;
-  const char* in_circles;
+  const char* in_cycles;
 };
 
 constexpr WaitsRow kWaitsRows[] = {
@@ -85,8 +85,8 @@ constexpr WaitsRow kWaitsRows[] = {
 
 TEST(wait_checker, finds_the_owners_that_are_blocked_forever) {
   for (const WaitsRow& row : kWaitsRows) {
-    EXPECT_EQ(text_of(read(row.story).stuck()), row.stuck) << row.title;
-    EXPECT_EQ(text_of(read(row.story).in_circles()), row.in_circles) << row.title;
+    EXPECT_EQ(text_of(read(row.explanation).stuck()), row.stuck) << row.title;
+    EXPECT_EQ(text_of(read(row.explanation).in_cycles()), row.in_cycles) << row.title;
   }
 }
 

@@ -12,7 +12,7 @@ namespace task = service::task;
 
 constexpr Duration kWorkerLease = Duration::millis(1'500);
 constexpr Duration kWorkerTimeout = Duration::seconds(1);
-constexpr Duration kBeatInterval = Duration::millis(300);
+constexpr Duration kHeartbeatInterval = Duration::millis(300);
 // The tolerance for the difference between the cluster's timestamps and a worker's clock, when
 // checking that a lease did not expire early.
 constexpr Duration kWorkerMargin = Duration::millis(20);
@@ -88,7 +88,7 @@ void TaskWorkload::enlist(Worker& worker) {
         worker.instance = answer->instance;
         later(worker, {}, [this, &worker] {
           request_tasks(worker);
-          beat(worker);
+          send_heartbeat(worker);
         });
       });
   later(worker, kWorkerTimeout * 2, [this, &worker, heard] {
@@ -215,13 +215,13 @@ void TaskWorkload::check_locks(const Worker& worker, const Attempt& attempt) {
 
 // ---- heartbeats ---------------------------------------------------------------------------------
 
-void TaskWorkload::beat(Worker& worker) {
+void TaskWorkload::send_heartbeat(Worker& worker) {
   if (worker.instance.none()) {
     return;  // not registered; enlist() restarts the heartbeats
   }
-  later(worker, kBeatInterval, [this, &worker, instance = worker.instance] {
+  later(worker, kHeartbeatInterval, [this, &worker, instance = worker.instance] {
     if (worker.instance == instance) {
-      beat(worker);
+      send_heartbeat(worker);
     }
   });
   NodeId node;
@@ -230,31 +230,33 @@ void TaskWorkload::beat(Worker& worker) {
     return;
   }
   const std::vector<Attempt> held(worker.running.begin(), worker.running.end());
-  via->api().call(
-      task::Heartbeat{worker.name, worker.pool, worker.instance, held}, {.timeout = kBeatInterval},
-      [this, &worker, held, life = worker.life, instance = worker.instance, sent = world_.now()](
-          const Result<task::HeartbeatResult>& beaten, const state::AnswerOrigin& origin) {
-        if (!world_.alive(life) || world_.paused(life) || worker.instance != instance) {
-          return;
-        }
-        if (beaten.ok()) {
-          std::vector<Attempt> living;
-          std::copy_if(held.begin(), held.end(), std::back_inserter(living),
-                       [&](const Attempt& attempt) {
-                         const auto& stop = beaten->stop;
-                         return std::find(stop.begin(), stop.end(), attempt) == stop.end();
-                       });
-          check_living(worker, living, origin.index);
-        }
-        on_beat(worker, sent, beaten, origin.index);
-      });
+  via->api().call(task::Heartbeat{worker.name, worker.pool, worker.instance, held},
+                  {.timeout = kHeartbeatInterval},
+                  [this, &worker, held, life = worker.life, instance = worker.instance,
+                   sent = world_.now()](const Result<task::HeartbeatResult>& heartbeat_result,
+                                        const state::AnswerOrigin& origin) {
+                    if (!world_.alive(life) || world_.paused(life) || worker.instance != instance) {
+                      return;
+                    }
+                    if (heartbeat_result.ok()) {
+                      std::vector<Attempt> living;
+                      std::copy_if(held.begin(), held.end(), std::back_inserter(living),
+                                   [&](const Attempt& attempt) {
+                                     const auto& stop = heartbeat_result->stop;
+                                     return std::find(stop.begin(), stop.end(), attempt) ==
+                                            stop.end();
+                                   });
+                      check_living(worker, living, origin.index);
+                    }
+                    on_heartbeat(worker, sent, heartbeat_result, origin.index);
+                  });
 }
 
-void TaskWorkload::on_beat(Worker& worker, Instant sent,
-                           const Result<task::HeartbeatResult>& beaten, Index) {
-  if (beaten.ok()) {
+void TaskWorkload::on_heartbeat(Worker& worker, Instant sent,
+                                const Result<task::HeartbeatResult>& heartbeat_result, Index) {
+  if (heartbeat_result.ok()) {
     worker.heard = std::max(worker.heard, sent);
-    for (const Attempt& attempt : beaten->stop) {
+    for (const Attempt& attempt : heartbeat_result->stop) {
       if (worker.running.contains(attempt)) {
         stop_process(worker, attempt);
       } else if (!worker.done.contains(attempt)) {
@@ -262,7 +264,7 @@ void TaskWorkload::on_beat(Worker& worker, Instant sent,
         confirm_stop(worker, attempt);
       }
     }
-  } else if (beaten.status().code() == Code::kNotFound) {
+  } else if (heartbeat_result.status().code() == Code::kNotFound) {
     if (worker.heard != Instant() && world_.now() + kWorkerMargin < worker.heard + kWorkerLease) {
       complain(worker.name + " was declared dead before its lease expired");
     }
@@ -354,7 +356,8 @@ void TaskWorkload::report(Worker& worker) {
                   [this, &worker, results = command.results, life = worker.life](
                       const Result<task::ReportResult>& answer, const state::AnswerOrigin& origin) {
                     for (size_t at = 0; answer.ok() && at < results.size(); ++at) {
-                      on_fate({worker.pool, results[at].attempt}, answer->fates[at], origin.index);
+                      on_disposition({worker.pool, results[at].attempt}, answer->dispositions[at],
+                                     origin.index);
                       if (world_.alive(life)) {
                         worker.done.erase(results[at].attempt);
                       }
@@ -362,10 +365,11 @@ void TaskWorkload::report(Worker& worker) {
                   });
 }
 
-void TaskWorkload::on_fate(const AttemptKey& attempt, task::Disposition fate, Index at) {
+void TaskWorkload::on_disposition(const AttemptKey& attempt, task::Disposition disposition,
+                                  Index at) {
   world_.count("task_result_" +
-               std::string(verb::kNamesOf<task::Disposition>[static_cast<size_t>(fate)]));
-  if (fate != task::Disposition::kCounted) {
+               std::string(verb::kNamesOf<task::Disposition>[static_cast<size_t>(disposition)]));
+  if (disposition != task::Disposition::kCounted) {
     return;
   }
   Task& task = task_of(attempt);

@@ -243,8 +243,8 @@ void Cluster::open_failed(NodeId id, const Status& status) {
     m.refused = true;
     world_.count("disk_refused");
     if (!m.damaged) {
-      complaint_ = "node " + std::to_string(id.value()) +
-                   " reports disk corruption, but none was injected: " + status.to_string();
+      first_violation_ = "node " + std::to_string(id.value()) +
+                         " reports disk corruption, but none was injected: " + status.to_string();
       world_.stop();
     }
     return;
@@ -264,7 +264,8 @@ void Cluster::end(NodeId id, CrashKind how) {
     world_.count("ended_with_spill");
   }
   if (const Status& damage = m.process->spill->damage(); !damage.ok()) {
-    complaint_ = "a spill file is corrupted, but no corruption was injected: " + damage.to_string();
+    first_violation_ =
+        "a spill file is corrupted, but no corruption was injected: " + damage.to_string();
     world_.stop();
   }
   world_.end_life(m.process->life);
@@ -420,14 +421,14 @@ void Cluster::collect_counters(const node::Node& node) {
   world_.count("command_paused", counters.pauses);
   world_.count("trial", counters.speculations);
   world_.count("trial_stopped", counters.speculations_stopped);
-  world_.count("read_by_round", counters.reads_by_round);
+  world_.count("read_by_round", counters.quorum_reads);
   world_.count("read_local", counters.reads_local);
   world_.count("flush_failed", counters.flush_failures);
   world_.count("message_bad", counters.messages_bad);
   world_.count("halted", counters.halts);
-  if (counters.replicas_diverged + counters.states_unequal != 0 && complaint_.empty()) {
-    complaint_ = "node " + std::to_string(node.id().value()) +
-                 " diverged from its leader, although no disk was rolled back";
+  if (counters.replicas_diverged + counters.checksum_mismatches != 0 && first_violation_.empty()) {
+    first_violation_ = "node " + std::to_string(node.id().value()) +
+                       " diverged from its leader, although no disk was rolled back";
   }
   const coherence::NodeStats cached = node.cache().stats();
   for (const auto& [number, region] : cached.regions) {
@@ -438,8 +439,8 @@ void Cluster::collect_counters(const node::Node& node) {
   world_.count("cache_write_delayed", cached.home.delayed);
   world_.count("cache_holder_given_up", cached.home.given_up);
   if (cached.home.longest_wait > plan_.lease + raft::Options().heartbeat_interval &&
-      complaint_.empty()) {
-    complaint_ =
+      first_violation_.empty()) {
+    first_violation_ =
         "a write had to wait " + show(cached.home.longest_wait) + " for a node that caches its key";
   }
 }
@@ -565,7 +566,8 @@ void Cluster::after_event(IncarnationId life) {
     // was not possible while its code was running.
     restart_after(id, CrashKind::kPowerCut, Duration::millis(prng_.between(10, 2000)));
   } else if (m.process->node->failure().reason() == Reason::kOutOfDescriptors) {
-    complaint_ = "node " + std::to_string(id.value()) + " failed for lack of file descriptors";
+    first_violation_ =
+        "node " + std::to_string(id.value()) + " failed for lack of file descriptors";
     world_.stop();
   } else if (!m.process->node->failure().ok()) {
     world_.count("node_failed");

@@ -68,7 +68,7 @@ struct SimulatedService {
   void (*add)(const SimulationPlan& plan, state::SpillDisk& disk,
               state::Registry& registry) = nullptr;
   // Creates the frontend for one process. Null if the service needs none.
-  std::unique_ptr<Frontend> (*open)(const Frontend::Dependencies& parts) = nullptr;
+  std::unique_ptr<Frontend> (*open)(const Frontend::Dependencies& deps) = nullptr;
   // Registers the rule that says which responses of the service may be cached. Null if none may be.
   void (*cached)(coherence::CachingRules& rules) = nullptr;
 };
@@ -171,11 +171,11 @@ class Cluster {
   [[nodiscard]] std::shared_ptr<const void> leak_token() const { return leak_token_; }
   // Returns the error that ended the simulation early, such as disk damage that no injected fault
   // explains, or a process in an impossible state. Empty if there was no such error.
-  [[nodiscard]] const std::string& complaint() const { return complaint_; }
+  [[nodiscard]] const std::string& first_violation() const { return first_violation_; }
 
   // Ends the simulation as failed, with this reason.
   void complain(std::string what) {
-    complaint_ = std::move(what);
+    first_violation_ = std::move(what);
     world_.stop();
   }
 
@@ -187,7 +187,7 @@ class Cluster {
   // Adds the counters of all running processes to the simulation's totals. The counters of the
   // other processes were added when they ended.
   void collect_all_counters();
-  void forgive_damage(NodeId id) { machine(id).damaged = true; }
+  void expect_damage(NodeId id) { machine(id).damaged = true; }
   [[nodiscard]] bool damaged(NodeId id) const { return machine(id).damaged; }
 
  private:
@@ -249,7 +249,7 @@ class Cluster {
   std::vector<std::unique_ptr<Machine>> machines_;  // by number, from 1 on
   std::vector<NodeId> lives_;  // the node of each process, indexed by IncarnationId
   std::vector<NodeId> ids_;
-  std::string complaint_;
+  std::string first_violation_;
   const std::shared_ptr<const void> leak_token_ = std::make_shared<bool>();
 };
 

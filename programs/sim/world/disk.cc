@@ -100,7 +100,7 @@ class File : public env::File {
     const Status status = image_.check(true);
     if (!status.ok()) {
       std::move(inode_->unsynced.begin(), inode_->unsynced.end(),
-                std::back_inserter(inode_->limbo));
+                std::back_inserter(inode_->sync_failed));
       inode_->unsynced.clear();
       return status;
     }
@@ -321,10 +321,10 @@ void DiskImage::resolve_unsynced() {
 }
 
 void DiskImage::resolve_unsynced(Inode& inode) {
-  std::vector<UnsyncedChange> changes = std::move(inode.limbo);
+  std::vector<UnsyncedChange> changes = std::move(inode.sync_failed);
   std::move(inode.unsynced.begin(), inode.unsynced.end(), std::back_inserter(changes));
   std::move(inode.under_way.begin(), inode.under_way.end(), std::back_inserter(changes));
-  inode.limbo.clear();
+  inode.sync_failed.clear();
   inode.unsynced.clear();
   inode.under_way.clear();
   if (changes.size() > 1 && prng_.bernoulli(1, 3)) {

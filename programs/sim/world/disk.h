@@ -126,10 +126,10 @@ class DiskImage {
   struct Inode {
     std::string now;
     std::string durable;
-    std::vector<UnsyncedChange> unsynced;   // completed, but not covered by a sync
-    std::vector<UnsyncedChange> limbo;      // their sync failed; no later sync makes them durable
-    std::vector<UnsyncedChange> under_way;  // submitted, but not completed
-    std::deque<ByteRange> newest;           // the byte ranges of the most recently synced writes
+    std::vector<UnsyncedChange> unsynced;     // completed, but not covered by a sync
+    std::vector<UnsyncedChange> sync_failed;  // their sync failed; no later sync makes them durable
+    std::vector<UnsyncedChange> under_way;    // submitted, but not completed
+    std::deque<ByteRange> newest;             // the byte ranges of the most recently synced writes
   };
   using InodeRef = std::shared_ptr<Inode>;
   enum class NameKind : uint8_t { kCreate, kRename, kRemove, kDirectory };

@@ -122,7 +122,7 @@ class LinearizationSearch {
   [[nodiscard]] bool extend(const Linearization& from, size_t slot, LinearizationSet& out);
   [[nodiscard]] bool has_twin_before(size_t slot, const Slots& open) const;
   bool absorb(Linearization& c) const;
-  [[nodiscard]] std::string story(uint32_t op) const;
+  [[nodiscard]] std::string explanation(uint32_t op) const;
 
   const std::vector<Operation>& history_;
   const CheckLimits& limits_;
@@ -153,12 +153,12 @@ Verdict LinearizationSearch::run() {
     const bool within = point.is_return ? finish(point.op) : start(point.op);
     if (!within) {
       verdict.kind = Verdict::Kind::kUndecided;
-      verdict.story = "too many possible linearizations at " + show(history_[point.op]);
+      verdict.explanation = "too many possible linearizations at " + show(history_[point.op]);
       break;
     }
     if (configurations_.empty()) {
       verdict.kind = Verdict::Kind::kViolated;
-      verdict.story = story(point.op);
+      verdict.explanation = explanation(point.op);
       break;
     }
   }
@@ -284,7 +284,7 @@ bool LinearizationSearch::absorb(Linearization& c) const {
   return absorbed;
 }
 
-std::string LinearizationSearch::story(uint32_t op) const {
+std::string LinearizationSearch::explanation(uint32_t op) const {
   const Operation& culprit = history_[op];
   std::string text = "no linearization explains " + show(culprit) + "\n  beside:";
   std::vector<uint32_t> near;

@@ -59,7 +59,7 @@ struct Verdict {
   enum class Kind : uint8_t { kLinearizable, kViolated, kUndecided };
   Kind kind = Kind::kLinearizable;
   // Describes a violation: the operation that cannot be linearized, and the operations around it.
-  std::string story;
+  std::string explanation;
   size_t configurations_max = 0;
 };
 

@@ -95,7 +95,7 @@ TEST(linearizable, known_good_and_bad_histories_are_classified_correctly) {
   for (const HistoryRow& row : kHistoryRows) {
     const Verdict verdict = check_linearizable(parse(row.history));
     EXPECT_EQ(verdict.kind == Verdict::Kind::kLinearizable, row.good)
-        << row.name << ": " << verdict.story;
+        << row.name << ": " << verdict.explanation;
   }
 }
 
@@ -145,7 +145,7 @@ std::vector<Operation> honest_history(uint64_t seed, size_t operations, int clie
 TEST(linearizable, thousands_of_correct_operations_on_one_key_are_accepted) {
   for (uint64_t seed = 1; seed <= 20; ++seed) {
     const Verdict verdict = check_linearizable(honest_history(seed, 2000, 5));
-    EXPECT_EQ(verdict.kind, Verdict::Kind::kLinearizable) << seed << " " << verdict.story;
+    EXPECT_EQ(verdict.kind, Verdict::Kind::kLinearizable) << seed << " " << verdict.explanation;
   }
 }
 
@@ -171,7 +171,7 @@ TEST(linearizable, one_read_that_goes_back_in_time_is_found_among_thousands) {
 
 TEST(linearizable, the_failure_report_names_the_operation_that_cannot_be_linearized) {
   const Verdict verdict = check_linearizable(parse("1 2 write 1; 3 4 read none"));
-  EXPECT_NE(verdict.story.find("read : none"), std::string::npos) << verdict.story;
+  EXPECT_NE(verdict.explanation.find("read : none"), std::string::npos) << verdict.explanation;
 }
 
 }  // namespace

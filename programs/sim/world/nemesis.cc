@@ -7,7 +7,7 @@ namespace quorate::sim {
 
 struct FaultTable {
   std::string_view kind;
-  void (Nemesis::*strike)(const FaultRule&);
+  void (Nemesis::*inject_fault)(const FaultRule&);
   static const std::vector<FaultTable>& rows();
 };
 
@@ -108,17 +108,17 @@ void Nemesis::stop() {
 void Nemesis::schedule(size_t rule) {
   world_.after(around(rules_[rule].every), [this, rule] {
     if (!stopped_) {
-      strike(rule);
+      inject_fault(rule);
       schedule(rule);
     }
   });
 }
 
-void Nemesis::strike(size_t rule) {
+void Nemesis::inject_fault(size_t rule) {
   for (const FaultTable& row : FaultTable::rows()) {
     if (row.kind == rules_[rule].kind) {
       ++injected_;
-      (this->*row.strike)(rules_[rule]);
+      (this->*row.inject_fault)(rules_[rule]);
       return;
     }
   }
@@ -130,8 +130,8 @@ void Nemesis::note(const std::string& what) {
   }
 }
 
-void Nemesis::mend_after(const FaultRule& rule, UniqueFunction<void()> mend) {
-  world_.after(around(rule.length), [this, action = std::move(mend)]() mutable {
+void Nemesis::repair_after(const FaultRule& rule, UniqueFunction<void()> repair) {
+  world_.after(around(rule.length), [this, action = std::move(repair)]() mutable {
     if (!stopped_) {
       action();
     }
@@ -221,7 +221,7 @@ void Nemesis::pause(const FaultRule& rule) {
     return;
   }
   cluster_.pause(id);
-  mend_after(rule, [this, id] { cluster_.resume(id); });
+  repair_after(rule, [this, id] { cluster_.resume(id); });
 }
 
 // ---- network -----------------------------------------------------------------------------------
@@ -241,7 +241,7 @@ void Nemesis::partition(const FaultRule& rule) {
   }
   note(text + " | the rest");
   world_.count("partitioned");
-  mend_after(rule, [this, one, other] {
+  repair_after(rule, [this, one, other] {
     note("partition heals");
     for (const NodeId a : one) {
       for (const NodeId b : other) {
@@ -259,7 +259,7 @@ void Nemesis::isolate_leader(const FaultRule& rule) {
   }
   world_.count("partitioned");
   isolate(leader, true);
-  mend_after(rule, [this, leader] { isolate(leader, false); });
+  repair_after(rule, [this, leader] { isolate(leader, false); });
 }
 
 // Simulates a rolling upgrade, followed by a rolling downgrade when the fault's duration has
@@ -267,7 +267,7 @@ void Nemesis::isolate_leader(const FaultRule& rule) {
 void Nemesis::upgrade(const FaultRule& rule) {
   note("a rolling upgrade begins");
   rolling_upgrade(true);
-  mend_after(rule, [this] {
+  repair_after(rule, [this] {
     note("a rolling downgrade begins");
     rolling_upgrade(false);
   });
@@ -307,7 +307,7 @@ void Nemesis::one_way(const FaultRule& rule) {
   }
   note(text);
   world_.count("cut_one_way");
-  mend_after(rule, [this, cuts] {
+  repair_after(rule, [this, cuts] {
     note("one-way partition heals");
     for (const auto& [a, b] : cuts) {
       cluster_.network().heal(a, b);
@@ -348,7 +348,7 @@ void Nemesis::half_told(const FaultRule& rule) {
       cluster_.network().cut(id, leader);
     }
   }
-  mend_after(rule, [this, leader, others] {
+  repair_after(rule, [this, leader, others] {
     if (prng_.bernoulli(2, 3) && cluster_.running(leader)) {
       cluster_.restart_after(leader, Cluster::CrashKind::kPowerCut,
                              Duration::millis(prng_.between(1, 250)));
@@ -448,7 +448,7 @@ void Nemesis::storm(const FaultRule& rule) {
   cluster_.network().set_model(model);
   note("storm");
   world_.count("stormed");
-  mend_after(rule, [this] {
+  repair_after(rule, [this] {
     note("storm ends");
     cluster_.network().set_model(cluster_.plan().link);
   });
@@ -466,7 +466,7 @@ void Nemesis::slow_disk(const FaultRule& rule) {
   cluster_.disk(id).set_model(model);
   note("n" + std::to_string(id.value()) + " disk " + std::to_string(factor) + " times slower");
   world_.count("disk_slowed");
-  mend_after(rule, [this, id] { cluster_.disk(id).set_model(cluster_.plan().disk); });
+  repair_after(rule, [this, id] { cluster_.disk(id).set_model(cluster_.plan().disk); });
 }
 
 void Nemesis::full_disk(const FaultRule& rule) {
@@ -475,7 +475,7 @@ void Nemesis::full_disk(const FaultRule& rule) {
   model.capacity_bytes = cluster_.disk(id).bytes() + prng_.below(64 * 1024);
   cluster_.disk(id).set_model(model);
   note("n" + std::to_string(id.value()) + " disk is nearly full");
-  mend_after(rule, [this, id] {
+  repair_after(rule, [this, id] {
     note("n" + std::to_string(id.value()) + " disk has room again");
     cluster_.disk(id).set_model(cluster_.plan().disk);
   });
@@ -488,7 +488,7 @@ void Nemesis::no_descriptors(const FaultRule& rule) {
   model.out_of_descriptors_ppm = prng_.bernoulli(1, 2) ? 1'000'000 : 300'000;
   cluster_.disk(id).set_model(model);
   note("n" + std::to_string(id.value()) + " runs out of file descriptors");
-  mend_after(rule, [this, id] { cluster_.disk(id).set_model(cluster_.plan().disk); });
+  repair_after(rule, [this, id] { cluster_.disk(id).set_model(cluster_.plan().disk); });
 }
 
 void Nemesis::failing_disk(const FaultRule& rule) {
@@ -499,7 +499,7 @@ void Nemesis::failing_disk(const FaultRule& rule) {
   model.read_fails_ppm = static_cast<uint32_t>(prng_.below(20'000));
   cluster_.disk(id).set_model(model);
   note("n" + std::to_string(id.value()) + " disk fails now and then");
-  mend_after(rule, [this, id] { cluster_.disk(id).set_model(cluster_.plan().disk); });
+  repair_after(rule, [this, id] { cluster_.disk(id).set_model(cluster_.plan().disk); });
 }
 
 void Nemesis::bit_rot(const FaultRule& rule) {
@@ -507,7 +507,7 @@ void Nemesis::bit_rot(const FaultRule& rule) {
     return;
   }
   const NodeId id = rot_victims_[prng_.below(rot_victims_.size())];
-  cluster_.forgive_damage(id);
+  cluster_.expect_damage(id);
   const uint64_t bits = 1 + prng_.below(4);
   for (uint64_t i = 0; i < bits; ++i) {
     DiskImage& disk = cluster_.disk(id);
@@ -537,7 +537,7 @@ void Nemesis::damaged_election(const FaultRule& rule) {
     if (stopped_) {
       return;
     }
-    cluster_.forgive_damage(damaged);
+    cluster_.expect_damage(damaged);
     note("n" + std::to_string(damaged.value()) + " garbled " +
          cluster_.disk(damaged).garble("wal"));
     for (const NodeId id : cluster_.ids()) {
@@ -643,7 +643,7 @@ void Nemesis::transfer_and_cut(const FaultRule& rule) {
   world_.after(Duration::micros(prng_.between(100, 4'000)), [this, leader, rule] {
     if (!stopped_) {
       isolate(leader, true);
-      mend_after(rule, [this, leader] { isolate(leader, false); });
+      repair_after(rule, [this, leader] { isolate(leader, false); });
     }
   });
 }
@@ -662,7 +662,7 @@ void Nemesis::exile_leader(const FaultRule& rule) {
        std::to_string(group.value()));
   world_.count("leader_exiled");
   cut_off(leader, voters, true);
-  mend_after(rule, [this, leader, voters] { cut_off(leader, voters, false); });
+  repair_after(rule, [this, leader, voters] { cut_off(leader, voters, false); });
 }
 
 // Transfers leadership from node A to node B, waits just long enough for B to accept writes, and

@@ -38,11 +38,11 @@ class Nemesis {
   friend struct FaultTable;
 
   void schedule(size_t rule);
-  void strike(size_t rule);
+  void inject_fault(size_t rule);
   void note(const std::string& what);
-  // Calls `mend` to repair the fault after roughly the duration given in the rule, unless stop()
+  // Calls `repair` to repair the fault after roughly the duration given in the rule, unless stop()
   // has already repaired all faults.
-  void mend_after(const FaultRule& rule, UniqueFunction<void()> mend);
+  void repair_after(const FaultRule& rule, UniqueFunction<void()> repair);
   [[nodiscard]] Duration around(Duration mean);
   [[nodiscard]] NodeId any_node();
   [[nodiscard]] NodeId any_running();

@@ -128,20 +128,20 @@ void ClusterOperator::begin(Kind kind, NodeId node, NodeId replaces) {
 
 void ClusterOperator::work() {
   if (const meta::ClusterMap* const map = newest_map()) {
-    std::erase_if(errands_, [&](const MembershipTask& errand) { return done(errand, *map); });
+    std::erase_if(errands_, [&](const MembershipTask& task) { return done(task, *map); });
     resume_rested(*map);
     switch_off_removed(*map);
   }
   const std::vector<MembershipTask> open = errands_;
-  for (const MembershipTask& errand : open) {
-    say(errand);
+  for (const MembershipTask& task : open) {
+    say(task);
   }
   world_.after(kWorkInterval, [this] { work(); });
 }
 
-bool ClusterOperator::done(const MembershipTask& errand, const meta::ClusterMap& map) {
-  const meta::Node* const node = map.node(errand.node);
-  switch (errand.kind) {
+bool ClusterOperator::done(const MembershipTask& task, const meta::ClusterMap& map) {
+  const meta::Node* const node = map.node(task.node);
+  switch (task.kind) {
     case Kind::kJoin: return node != nullptr;
     case Kind::kLeave: return node == nullptr || node->leaving;
     case Kind::kDrain: return node == nullptr || node->state != meta::NodeState::kActive;
@@ -150,7 +150,7 @@ bool ClusterOperator::done(const MembershipTask& errand, const meta::ClusterMap&
   return true;
 }
 
-void ClusterOperator::say(const MembershipTask& errand) {
+void ClusterOperator::say(const MembershipTask& task) {
   std::vector<NodeId> entry_nodes;
   for (const NodeId id : cluster_.ids()) {
     const node::Placement* const placement = cluster_.placement(id);
@@ -162,42 +162,42 @@ void ClusterOperator::say(const MembershipTask& errand) {
     return;
   }
   const NodeId entry_node = entry_nodes[prng_.below(entry_nodes.size())];
-  world_.after(cluster_.life(entry_node), Duration(), [this, entry_node, errand] {
+  world_.after(cluster_.life(entry_node), Duration(), [this, entry_node, task] {
     meta::Command command;
-    switch (errand.kind) {
+    switch (task.kind) {
       case Kind::kJoin: {
         meta::AddNode add;
-        add.node.id = errand.node;
-        add.node.addresses.raft = Network::address_of(errand.node);
-        add.replaces = errand.replaces;
+        add.node.id = task.node;
+        add.node.addresses.raft = Network::address_of(task.node);
+        add.replaces = task.replaces;
         command = add;
         break;
       }
-      case Kind::kLeave: command = meta::DrainNode{errand.node, true}; break;
-      case Kind::kDrain: command = meta::DrainNode{errand.node, false}; break;
-      case Kind::kResume: command = meta::ResumeNode{errand.node}; break;
+      case Kind::kLeave: command = meta::DrainNode{task.node, true}; break;
+      case Kind::kDrain: command = meta::DrainNode{task.node, false}; break;
+      case Kind::kResume: command = meta::ResumeNode{task.node}; break;
     }
-    cluster_.placement(entry_node)->propose(command, [this, errand](const meta::Answer& answer) {
-      answered(errand, answer.status());
+    cluster_.placement(entry_node)->propose(command, [this, task](const meta::Answer& answer) {
+      answered(task, answer.status());
     });
   });
 }
 
-void ClusterOperator::answered(const MembershipTask& errand, const Status& status) {
+void ClusterOperator::answered(const MembershipTask& task, const Status& status) {
   // After a retryable error, work() sends the command again. Any other response is final: the
   // command succeeded, had already been applied, or is no longer allowed.
   if (row_of(status.code()).retry != RetrySafety::kNo) {
     return;
   }
   const size_t dropped = std::erase_if(errands_, [&](const MembershipTask& open) {
-    return open.kind == errand.kind && open.node == errand.node;
+    return open.kind == task.kind && open.node == task.node;
   });
   const meta::ClusterMap* const map = newest_map();
-  if (!status.ok() && dropped > 0 && errand.kind == Kind::kJoin && map != nullptr &&
-      map->node(errand.node) == nullptr) {
-    note("n" + std::to_string(errand.node.value()) + " may not join: " + status.to_string());
+  if (!status.ok() && dropped > 0 && task.kind == Kind::kJoin && map != nullptr &&
+      map->node(task.node) == nullptr) {
+    note("n" + std::to_string(task.node.value()) + " may not join: " + status.to_string());
     world_.count("join_refused");
-    cluster_.retire(errand.node);
+    cluster_.retire(task.node);
   }
 }
 

@@ -55,9 +55,9 @@ class ClusterOperator {
   };
 
   void work();
-  [[nodiscard]] bool done(const MembershipTask& errand, const meta::ClusterMap& map);
-  void say(const MembershipTask& errand);
-  void answered(const MembershipTask& errand, const Status& status);
+  [[nodiscard]] bool done(const MembershipTask& task, const meta::ClusterMap& map);
+  void say(const MembershipTask& task);
+  void answered(const MembershipTask& task, const Status& status);
   void begin(Kind kind, NodeId node, NodeId replaces = {});
   void resume_rested(const meta::ClusterMap& map);
   void switch_off_removed(const meta::ClusterMap& map);

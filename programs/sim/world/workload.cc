@@ -9,8 +9,8 @@ Workload::Workload(Cluster& cluster, uint64_t clients)
       prng_(clients == 0 ? Prng(1) : world_.fork_prng()) {}
 
 void Workload::complain(const std::string& text) {
-  if (complaint_.empty()) {
-    complaint_ = text;
+  if (first_violation_.empty()) {
+    first_violation_ = text;
     world_.trace(NodeId(), "COMPLAINT " + text);
     world_.stop();
   }

@@ -29,7 +29,7 @@ class Workload {
   [[nodiscard]] virtual bool idle() { return true; }
   [[nodiscard]] virtual std::string unfinished() { return ""; }
   // Returns the first violation that the workload has found, or "".
-  [[nodiscard]] const std::string& complaint() const { return complaint_; }
+  [[nodiscard]] const std::string& first_violation() const { return first_violation_; }
 
  protected:
   // Records a violation, which ends the simulation.
@@ -56,7 +56,7 @@ class Workload {
   bool stopped_ = false;
 
  private:
-  std::string complaint_;
+  std::string first_violation_;
 };
 
 }  // namespace quorate::sim

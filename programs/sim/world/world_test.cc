@@ -189,17 +189,17 @@ TEST(net, a_link_to_a_process_that_died_silently_is_reset_and_reconnected) {
   pair.network.heal_all();
   pair.life_b = pair.world.begin_life();
   pair.b = std::make_unique<Net>(pair.network, NodeId(2), pair.life_b);
-  Ear ear;
-  pair.b->set_handler(&ear);
+  Ear watcher_sink;
+  pair.b->set_handler(&watcher_sink);
   EXPECT_TRUE(pair.a->send(NodeId(2), "to the one before"));
   pair.run(Duration::seconds(1));
   EXPECT_EQ(pair.ear_a.heard, "+2 -2 +2 ");
-  EXPECT_EQ(ear.heard, "+1 ");
+  EXPECT_EQ(watcher_sink.heard, "+1 ");
   EXPECT_TRUE(pair.a->send(NodeId(2), "x"));
   EXPECT_TRUE(pair.b->send(NodeId(1), "y"));
   pair.run(Duration::seconds(1));
   EXPECT_EQ(pair.ear_a.heard, "+2 -2 +2 2:y ");
-  EXPECT_EQ(ear.heard, "+1 1:x ");
+  EXPECT_EQ(watcher_sink.heard, "+1 1:x ");
 }
 
 // Without the reset, a node that closed an accepted link during a partition, and cannot dial the
@@ -232,8 +232,8 @@ TEST(net, frames_from_an_old_process_are_dropped_once_its_successor_is_connected
   pair.b.reset();
   pair.life_b = pair.world.begin_life();
   pair.b = std::make_unique<Net>(pair.network, NodeId(2), pair.life_b);
-  Ear ear;
-  pair.b->set_handler(&ear);
+  Ear watcher_sink;
+  pair.b->set_handler(&watcher_sink);
   pair.b->set_peer(NodeId(1), Network::address_of(NodeId(1)));
   pair.run(Duration::seconds(1));
   EXPECT_EQ(pair.ear_a.heard.find("late"), std::string::npos) << pair.ear_a.heard;

@@ -264,18 +264,18 @@ Status Decoder::fill(Lines lines) {
     if (!is_utf8(lines[row])) {
       return Status(Code::kInvalidArgument, "the line is not UTF-8");
     }
-    Status misfit;
+    Status type_error;
     RETURN_IF_ERROR(split_csv(lines[row], fields_, unquoted_, [&](size_t field, auto text) {
       if (text.data() == nullptr) {
         texts_->set_null(field, row);
       } else {
         texts_->set(field, row, text);
-        if (misfit.ok()) {
-          misfit = check_exact(text, shape_.parts[field]);
+        if (type_error.ok()) {
+          type_error = check_exact(text, shape_.parts[field]);
         }
       }
     }));
-    RETURN_IF_ERROR(misfit);
+    RETURN_IF_ERROR(type_error);
   }
   return Status::success();
 }
@@ -284,7 +284,7 @@ Status Decoder::fill_complete(Lines lines) {
   completed_.resize(std::max(completed_.size(), lines.size()));
   for (size_t row = 0; row < lines.size(); ++row) {
     const bool is_complete = json_.complete(lines[row], shape_, completed_[row]);
-    RETURN_IF_ERROR(json_.misfit());
+    RETURN_IF_ERROR(json_.type_error());
     for (size_t i = 0; is_complete && i < found_.size(); ++i) {
       found_[i] = found_[i] || json_.has_field(i);
     }

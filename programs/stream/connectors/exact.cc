@@ -65,30 +65,30 @@ bool needs_exact_values(const kernel::JsonShape& shape) {
 
 Status check_exact(std::string_view text, const kernel::JsonShape& shape) {
   using enum kernel::JsonShape::ExactCast;
-  const auto misfit = [text](const std::string& why) {
+  const auto type_error = [text](const std::string& why) {
     return Status(Code::kInvalidArgument,
                   "the value " + as_text(text.substr(0, 100)) + " does not fit its column, " + why);
   };
   if ((shape.exact == kNumber || shape.exact == kFloating) && (text == "true" || text == "false")) {
-    return misfit("which holds numbers");
+    return type_error("which holds numbers");
   }
   if (shape.exact == kNumber && text.find_first_of(".eE") != std::string_view::npos) {
     if (scale_of(text) > shape.scale) {
-      return misfit(shape.scale == 0
-                        ? "which holds whole numbers"
-                        : "which holds " + std::to_string(shape.scale) + " digits after the point");
+      return type_error(shape.scale == 0 ? "which holds whole numbers"
+                                         : "which holds " + std::to_string(shape.scale) +
+                                               " digits after the point");
     }
     if (shape.scale == 0 && is_beyond_double(text)) {
-      return misfit(
+      return type_error(
           "which accepts an integer this large only if it is written without an exponent");
     }
   }
   if (shape.exact == kBoolean && text.find_first_of(kNonZeroDigits) != std::string_view::npos &&
       text != "1") {
-    return misfit("which is a BOOLEAN");
+    return type_error("which is a BOOLEAN");
   }
   if (shape.exact == kDate && has_time_of_day(text)) {
-    return misfit("which is a DATE and holds no time of day");
+    return type_error("which is a DATE and holds no time of day");
   }
   return Status::success();
 }

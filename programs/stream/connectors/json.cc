@@ -225,7 +225,7 @@ bool JsonFields::complete(std::string_view object, const JsonShape& shape, std::
   end_ = at_ + object.size();
   result_ = &result;
   result.clear();
-  misfit_ = Status::success();
+  type_error_ = Status::success();
   unescaped_.clear();
   if (next() != '{' || !read_value(shape)) {
     return false;
@@ -278,8 +278,8 @@ bool JsonFields::read_exact(const JsonShape& shape) {
   }
   std::string_view value(begin, at_);
   value = value.substr(0, value.find_last_not_of(" \t\r\n") + 1);
-  if (misfit_.ok()) {
-    misfit_ = check_exact(value, shape);
+  if (type_error_.ok()) {
+    type_error_ = check_exact(value, shape);
   }
   // Remove a fraction that consists of zeros. DuckDB would otherwise read 9007199254740993.0 as a
   // DOUBLE, which changes its last digit.

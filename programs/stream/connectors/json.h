@@ -96,7 +96,7 @@ class JsonFields {
   [[nodiscard]] bool has_field(size_t number) const { return has_[number]; }
   // Returns an error if the last complete() found a value that does not fit its column exactly,
   // such as 1.6 for an integer, which DuckDB would silently round.
-  [[nodiscard]] const Status& misfit() const { return misfit_; }
+  [[nodiscard]] const Status& type_error() const { return type_error_; }
 
  private:
   // A raw field name, including its quotes.
@@ -123,7 +123,7 @@ class JsonFields {
   std::string* result_ = nullptr;
   std::deque<std::string> unescaped_;
   std::vector<bool> has_;  // which fields the last object had
-  Status misfit_;
+  Status type_error_;
 };
 
 // JsonRows: parses plain JSON objects directly into columns, much faster than DuckDB's JSON

@@ -1154,7 +1154,7 @@ FlinkRelation FlinkPlanner::values(duckdb::LogicalOperator& clause) {
   rows.filter(table.rows.empty() ? "FALSE" : "TRUE");
   table.add_row(rows, "n");
   rows.rename();
-  scope_.query.has_lasting_state = true;
+  scope_.query.has_permanent_state = true;
   return rows;
 }
 
@@ -1307,7 +1307,7 @@ FlinkRelation FlinkPlanner::as_of_join(duckdb::LogicalComparisonJoin& clause) {
     (void)rows.add(unboxed(found[i].name, columns[i].type), columns[i].type);
     rows.fields.back().binding = columns[i].binding;
   }
-  scope_.query.has_lasting_state = true;
+  scope_.query.has_permanent_state = true;
   return rows;
 }
 

@@ -200,7 +200,7 @@ void FlinkRelation::add_neutral_row(const std::vector<FunctionCall>& calls) {
     add_item(nulls, "CAST(NULL AS " + call.argument.type + ")");
   }
   select_ = "SELECT " + names + from() + " UNION ALL SELECT " + nulls;
-  scope_->query.has_lasting_state = true;
+  scope_->query.has_permanent_state = true;
 }
 
 void FlinkRelation::group(const FlinkFields& keys, const std::vector<FunctionCall>& calls) {
@@ -276,7 +276,7 @@ void FlinkRelation::keep_first(const std::string& partitions, const std::string&
   const FlinkField number =
       add("ROW_NUMBER() OVER (" + partition_by(partitions) + " ORDER BY " + order + ")", "BIGINT");
   select_ = "SELECT *" + from() + " WHERE " + number.name + " <= " + std::to_string(count);
-  scope_->query.has_lasting_state |= partitions.empty();
+  scope_->query.has_permanent_state |= partitions.empty();
 }
 
 void FlinkRelation::top(const FlinkFields& partitions, const std::vector<SortField>& orders,
@@ -364,7 +364,7 @@ void FlinkRelation::over(const std::vector<FunctionCall>& calls, const FlinkFiel
     (void)add(flink_result(call, window), call.type);
   }
   flush();
-  scope_->query.has_lasting_state |= partitions.empty();
+  scope_->query.has_permanent_state |= partitions.empty();
 }
 
 void FlinkRelation::limit(uint64_t count, uint64_t offset) {
@@ -372,7 +372,7 @@ void FlinkRelation::limit(uint64_t count, uint64_t offset) {
   forget_rowtimes();
   select_ =
       "SELECT *" + from() + " LIMIT " + std::to_string(count) + " OFFSET " + std::to_string(offset);
-  scope_->query.has_lasting_state = true;
+  scope_->query.has_permanent_state = true;
 }
 
 // Converts the table option `keep`, which says how long a join retains the table's rows, into the
@@ -429,7 +429,7 @@ void FlinkRelation::join(FlinkRelation right, Join join) {
     join.interval.reset();
   } else if (are_final && is_inner && !join.interval && !join.ignores_keep) {
     join.interval = retention(right);
-    scope_->query.has_lasting_state |= !join.interval;
+    scope_->query.has_permanent_state |= !join.interval;
   }
   join_rows(right, join, by_window);
   // An outer interval join may emit unmatched rows one millisecond behind the watermark. Later
@@ -441,7 +441,7 @@ void FlinkRelation::join(FlinkRelation right, Join join) {
     forget_window();
   }
   is_updating_ = !are_final || (!is_inner && !by_window && !join.interval);
-  scope_->query.has_lasting_state |= is_updating_ && join.keys.empty();
+  scope_->query.has_permanent_state |= is_updating_ && join.keys.empty();
 }
 
 void FlinkRelation::join_rows(FlinkRelation& right, const Join& join, bool is_by_window) {

@@ -21,7 +21,7 @@ struct FlinkQuery {
   bool is_updating = false;  // Flink may retract its rows
   // The option state_ttl expires the state of idle keys. True if the query has state that must
   // never expire, such as a sum without GROUP BY.
-  bool has_lasting_state = false;
+  bool has_permanent_state = false;
   bool has_session = false;
   Time window_delay = 0;  // the total time by which the query's windows can delay a row
 };

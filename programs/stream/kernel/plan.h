@@ -86,7 +86,7 @@ struct Node {
   std::vector<Window> windows;
   // If set, this is the index of a result column of the aggregation. The query needs only the rows
   // with the highest value of that column in each window, so the others may be dropped.
-  std::optional<size_t> greatest;
+  std::optional<size_t> largest;
   // True for a join of two streams whose condition has neither an equality comparison nor a time
   // bound. Such a join must compare every left row with every right row.
   bool compares_all_pairs = false;

@@ -120,7 +120,7 @@ void Planner::plan_all(LogicalOperator& plan) {
   inherited_.is_live = is_live(plan);
   if (!flows_.contains(&plan)) {
     scans_ = flows_below(plan);
-    find_greatest(plan);
+    find_max_filter(plan);
     inherited_.state_ttl = ttl_of(close(plan).node);
     return;
   }
@@ -879,13 +879,13 @@ Planner::NodeOutput Planner::arrange_result(duckdb::LogicalAggregate& clause, si
 // only the rows with the largest count in each window matter. Rows with smaller counts do not
 // affect max(), and the join drops them. This function detects that pattern, so that the
 // aggregation `counts` can omit such rows. A window may have millions of them.
-void Planner::find_greatest(const duckdb::LogicalOperator& clause) {
+void Planner::find_max_filter(const duckdb::LogicalOperator& clause) {
   using Type = duckdb::ExpressionType;
   if (flows_.contains(&clause)) {
     return;
   }
   for (const auto& child : clause.children) {
-    find_greatest(*child);
+    find_max_filter(*child);
   }
   if (clause.type != duckdb::LogicalOperatorType::LOGICAL_COMPARISON_JOIN) {
     return;
@@ -897,18 +897,18 @@ void Planner::find_greatest(const duckdb::LogicalOperator& clause) {
     }
     const Type type = condition.GetComparisonType();
     if (type == Type::COMPARE_EQUAL || type == Type::COMPARE_GREATERTHANOREQUALTO) {
-      note_greatest(join, condition.GetLHS(), condition.GetRHS());
+      note_max_filter(join, condition.GetLHS(), condition.GetRHS());
     }
     if (type == Type::COMPARE_EQUAL || type == Type::COMPARE_LESSTHANOREQUALTO) {
-      note_greatest(join, condition.GetRHS(), condition.GetLHS());
+      note_max_filter(join, condition.GetRHS(), condition.GetLHS());
     }
   }
 }
 
-void Planner::note_greatest(const duckdb::LogicalComparisonJoin& join,
-                            const duckdb::Expression& value, const duckdb::Expression& greatest) {
+void Planner::note_max_filter(const duckdb::LogicalComparisonJoin& join,
+                              const duckdb::Expression& value, const duckdb::Expression& largest) {
   const auto rows = origin_of(value);
-  const auto maximum = origin_of(greatest);
+  const auto maximum = origin_of(largest);
   // Dropping the rows below the maximum is safe only if the join reads both inputs directly from
   // streaming nodes. A clause in between, such as LIMIT, might depend on those rows.
   const bool is_direct =
@@ -916,14 +916,14 @@ void Planner::note_greatest(const duckdb::LogicalComparisonJoin& join,
                   [this](const auto& one) { return flows_.contains(one.get()); });
   if (is_direct && rows && maximum && is_maximum(*maximum, *rows) &&
       joins_windows(join, rows->node, maximum->node) && uses_of(rows->node) == 2) {
-    nodes_[rows->node].greatest = rows->column;
+    nodes_[rows->node].largest = rows->column;
   }
 }
 
-// A helper of find_greatest(). Returns true if the column `value` is the result of a windowed
-// count(), and the column `greatest` is max(value) for each window.
-bool Planner::is_maximum(const ColumnOrigin& greatest, const ColumnOrigin& value) const {
-  const Node& top = nodes_[greatest.node];
+// A helper of find_max_filter(). Returns true if the column `value` is the result of a windowed
+// count(), and the column `largest` is max(value) for each window.
+bool Planner::is_maximum(const ColumnOrigin& largest, const ColumnOrigin& value) const {
+  const Node& top = nodes_[largest.node];
   const Node& counts = nodes_[value.node];
   if (top.kind != Node::Kind::kAggregate || counts.kind != Node::Kind::kAggregate ||
       !counts.windows[0].is_timed() || !top.windows[0].is_timed()) {
@@ -935,8 +935,8 @@ bool Planner::is_maximum(const ColumnOrigin& greatest, const ColumnOrigin& value
     return aggregation.functions[number]->Function().GetName().GetIdentifierName();
   };
   const auto window = origin_of(top.inputs[0], top.windows[0].column);
-  // Only count() qualifies: greatest_rows(), which drops the smaller rows, needs a non-NULL BIGINT.
-  return one.is_one_group && one.functions.size() == 1 && greatest.column == 1 &&
+  // Only count() qualifies: rows_with_max(), which drops the smaller rows, needs a non-NULL BIGINT.
+  return one.is_one_group && one.functions.size() == 1 && largest.column == 1 &&
          name(one, 0) == "max" && !one.functions[0]->GetFilter() &&
          origin_of(top.inputs[0], 1) == value && window && window->node == value.node &&
          function < counts.aggregation->functions.size() &&

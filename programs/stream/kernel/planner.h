@@ -304,10 +304,10 @@ class Planner {
 
   std::optional<NodeOutput> aggregate(duckdb::LogicalAggregate& clause, NodeOutput& input);
   // Detects queries that use only the rows with the highest count in each window of an aggregation.
-  // Sets Node::greatest on that aggregation, so that it drops the other rows early.
-  void find_greatest(const duckdb::LogicalOperator& clause);
-  void note_greatest(const duckdb::LogicalComparisonJoin& join, const duckdb::Expression& value,
-                     const duckdb::Expression& greatest);
+  // Sets Node::largest on that aggregation, so that it drops the other rows early.
+  void find_max_filter(const duckdb::LogicalOperator& clause);
+  void note_max_filter(const duckdb::LogicalComparisonJoin& join, const duckdb::Expression& value,
+                       const duckdb::Expression& largest);
   // The node and column that computed a value, before any projections that only copy it.
   struct ColumnOrigin {
     size_t node = 0;
@@ -316,7 +316,7 @@ class Planner {
   };
   [[nodiscard]] std::optional<ColumnOrigin> origin_of(size_t node, size_t column) const;
   [[nodiscard]] std::optional<ColumnOrigin> origin_of(const duckdb::Expression& column) const;
-  [[nodiscard]] bool is_maximum(const ColumnOrigin& greatest, const ColumnOrigin& value) const;
+  [[nodiscard]] bool is_maximum(const ColumnOrigin& largest, const ColumnOrigin& value) const;
   [[nodiscard]] bool joins_windows(const duckdb::LogicalComparisonJoin& join, size_t one,
                                    size_t other) const;
   [[nodiscard]] size_t uses_of(size_t node) const;

@@ -346,7 +346,7 @@ Status without_window(Batch& batch, const BatchVisitor& visit) {
   return run;
 }
 
-Status greatest_rows(Batch& batch, size_t column, int64_t& greatest, const BatchVisitor& visit) {
+Status rows_with_max(Batch& batch, size_t column, int64_t& largest, const BatchVisitor& visit) {
   Status result;
   const Status run = guarded([&] {
     duckdb::UnifiedVectorFormat format;
@@ -355,11 +355,11 @@ Status greatest_rows(Batch& batch, size_t column, int64_t& greatest, const Batch
     std::vector<uint32_t> rows;
     for (uint32_t row = 0; row < batch.rows(); ++row) {
       const auto index = format.sel->get_index(row);
-      if (values[index] < greatest || !format.validity.RowIsValid(index)) {
+      if (values[index] < largest || !format.validity.RowIsValid(index)) {
         continue;
       }
-      if (values[index] > greatest) {
-        greatest = values[index];
+      if (values[index] > largest) {
+        largest = values[index];
         rows.clear();
       }
       rows.push_back(row);

@@ -77,10 +77,10 @@ class Query {
 // Calls `visit` with the batch plus two appended columns, which hold the window bounds `begin` and
 // `end`.
 [[nodiscard]] Status with_window(Batch& batch, Time begin, Time end, const BatchVisitor& visit);
-// A pre-filter for queries that want only the groups with the highest count. Updates `greatest`,
+// A pre-filter for queries that want only the groups with the highest count. Updates `largest`,
 // the running maximum of the BIGINT column `column`, with this batch. Then calls `visit` with the
-// rows whose value in that column equals `greatest`.
-[[nodiscard]] Status greatest_rows(Batch& batch, size_t column, int64_t& greatest,
+// rows whose value in that column equals `largest`.
+[[nodiscard]] Status rows_with_max(Batch& batch, size_t column, int64_t& largest,
                                    const BatchVisitor& visit);
 // Calls `visit` with the batch minus its last two columns, which are the window's start and end.
 [[nodiscard]] Status without_window(Batch& batch, const BatchVisitor& visit);

@@ -118,9 +118,9 @@ bool move_into(Clause& clause, Condition& condition) {
 
 // DuckDB can run a LogicalComparisonJoin only if at least one of its conditions is a comparison.
 // This replaces each inner join that breaks this rule with a LogicalAnyJoin.
-void mend_joins(Clause& clause) {
+void repair_joins(Clause& clause) {
   for (Clause& child : clause->children) {
-    mend_joins(child);
+    repair_joins(child);
   }
   auto* const join = join_of_type(*clause, duckdb::JoinType::INNER);
   if (join != nullptr && std::none_of(join->conditions.begin(), join->conditions.end(),
@@ -278,7 +278,7 @@ void inline_ctes(duckdb::LogicalOperator& clause) {
 void move_conditions_into_joins(Clause& clause) {
   move_conditions(clause);
   order_joins(clause, true);
-  mend_joins(clause);
+  repair_joins(clause);
 }
 
 }  // namespace quorate::stream::kernel

@@ -187,7 +187,7 @@ Status AggregateOperator::close_part() {
   }
   const auto keep = [&window](Batch& rows) { return window.results.push(rows); };
   RETURN_IF_ERROR(groups.finish([&](Batch& rows) {
-    return greatest_ ? kernel::greatest_rows(rows, *greatest_, window.greatest, keep) : keep(rows);
+    return largest_ ? kernel::rows_with_max(rows, *largest_, window.largest, keep) : keep(rows);
   }));
   if (window.part < kernel::GroupStates::kParts) {
     return Status::success();

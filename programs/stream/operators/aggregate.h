@@ -31,12 +31,12 @@ namespace quorate::stream {
 
 class AggregateOperator final : public Operator {
  public:
-  // `greatest` enables an optimization for queries that need only the top rows of each window. It
+  // `largest` enables an optimization for queries that need only the top rows of each window. It
   // is the index of a result column. The operator may drop the rows in which that column is below
   // the window's maximum.
   AggregateOperator(std::shared_ptr<const kernel::Aggregation> aggregation, kernel::Window window,
-                    std::optional<size_t> greatest)
-      : Operator(1), aggregation_(std::move(aggregation)), window_(window), greatest_(greatest) {}
+                    std::optional<size_t> largest)
+      : Operator(1), aggregation_(std::move(aggregation)), window_(window), largest_(largest) {}
 
   [[nodiscard]] Status push(size_t input, Batch& batch) override;
   [[nodiscard]] Status end_window(Time) override {
@@ -67,7 +67,7 @@ class AggregateOperator final : public Operator {
     Time begin = 0;
     size_t part = 0;  // the next of the Groups::kParts hash partitions to merge
     size_t step = kernel::GroupStates::kParts;
-    int64_t greatest = std::numeric_limits<int64_t>::min();
+    int64_t largest = std::numeric_limits<int64_t>::min();
     kernel::Rows results;
     size_t groups = 0;                 // size of the newest pane when partitioning began
     std::future<Status> divided = {};  // valid while the partitioning thread may use the panes
@@ -104,7 +104,7 @@ class AggregateOperator final : public Operator {
 
   const std::shared_ptr<const kernel::Aggregation> aggregation_;
   const kernel::Window window_;
-  const std::optional<size_t> greatest_;
+  const std::optional<size_t> largest_;
   std::map<Time, kernel::GroupStates> panes_;  // by start time
   std::optional<ClosingWindow> closing_;
   std::unique_ptr<MergingWindow> gathering_;

@@ -108,7 +108,7 @@ std::unique_ptr<Operator> make_operator(const kernel::Node& node, Time grain) {
       return std::make_unique<ExpandOperator>(node.windows.front(), node.times);
     case kernel::Node::Kind::kAggregate:
       return std::make_unique<AggregateOperator>(node.aggregation, node.windows.front(),
-                                                 node.greatest);
+                                                 node.largest);
     case kernel::Node::Kind::kSession:
       return std::make_unique<SessionOperator>(node.query, node.windows.front(), node.is_ordered);
     case kernel::Node::Kind::kJoin: return std::make_unique<JoinOperator>(node);

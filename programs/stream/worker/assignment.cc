@@ -62,13 +62,13 @@ Result<std::unique_ptr<Client>> connect(const WorkerOptions& worker, const std::
 // Checks that the job is still assigned to this worker, by sending the worker's heartbeat. The
 // response lists the worker's jobs.
 Status check_assignment(Client& client, const Assignment& assignment) {
-  const auto said =
+  const auto response =
       ask(client, verbs::Heartbeat{assignment.worker.name, assignment.worker.pool}).wait();
-  if (!said.ok() && said.status().code() != Code::kNotFound) {
-    return said.status();
+  if (!response.ok() && response.status().code() != Code::kNotFound) {
+    return response.status();
   }
-  const bool is_ours = said.ok() && std::ranges::count(said->jobs, Token(assignment.token),
-                                                       &verbs::HeartbeatResult::Job::token) > 0;
+  const bool is_ours = response.ok() && std::ranges::count(response->jobs, Token(assignment.token),
+                                                           &verbs::HeartbeatResult::Job::token) > 0;
   if (!is_ours) {
     return Status(Code::kLeaseLost, "the job has ended or was moved to another worker");
   }

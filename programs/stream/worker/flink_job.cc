@@ -364,8 +364,8 @@ Status leave(Client& client, flink::FlinkGateway& gateway, const std::string& id
     return job.status();
   }
   const bool is_followed =
-      job.ok() && is_active(job->course.state) &&
-      static_cast<uint64_t>(job->course.submitted_at.millis()) == assignment.submitted_at_ms;
+      job.ok() && is_active(job->job_status.state) &&
+      static_cast<uint64_t>(job->job_status.submitted_at.millis()) == assignment.submitted_at_ms;
   if (!is_followed) {
     RETURN_IF_ERROR(gateway.stop(id));
   }

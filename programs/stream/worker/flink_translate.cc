@@ -578,7 +578,7 @@ class FlinkTranslation {
       }
     }
     all_.has_session |= flink.has_session;
-    all_.has_lasting_state |= flink.has_lasting_state;
+    all_.has_permanent_state |= flink.has_permanent_state;
     all_.window_delay = std::max(all_.window_delay, flink.window_delay);
     return Status::success();
   }
@@ -595,7 +595,7 @@ class FlinkTranslation {
     if (ttls.contains(0)) {
       return unsupported("the option state_ttl on only some sources. Set it on all or none");
     }
-    if (all_.has_lasting_state) {
+    if (all_.has_permanent_state) {
       return unsupported(
           "the option state_ttl in a job with a step that must not expire, such as a total without "
           "a key, or an inner join without the option keep");

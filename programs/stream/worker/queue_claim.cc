@@ -120,7 +120,7 @@ bool QueueClaim::has_ended(const std::string& reader) {
     const std::string pool = reader.substr(kJobOwner.size(), slash - kJobOwner.size());
     const std::string name = reader.substr(slash + 1);
     const auto job = ask(client_, verbs::Info{name, pool}).wait();
-    if (job.ok() ? is_active(job->course.state) : job.status().code() != Code::kNotFound) {
+    if (job.ok() ? is_active(job->job_status.state) : job.status().code() != Code::kNotFound) {
       return false;
     }
     is_job = true;

@@ -71,10 +71,10 @@ Status run(Client& client, const Assignment& assignment, std::unique_ptr<kernel:
   ClusterTables tables(client, assignment);
   // Operator state may use half of the job's memory limit. The rest is for memory that the engine
   // does not count: checkpoints, buffers and Python functions.
-  const ResourceLimits allowance{.python = assignment.worker.python,
+  const ResourceLimits resources{.python = assignment.worker.python,
                                  .memory_bytes = assignment.worker.memory_bytes / 2};
   const auto job = Job::make({{assignment.job, assignment.script}}, Job::OutputMode::kRefused,
-                             &tables, std::move(engine), allowance);
+                             &tables, std::move(engine), resources);
   RETURN_IF_ERROR(job);
   (*job)->divide(assignment.parallel);
   (*job)->keep(cluster_checkpoints(client, assignment),
@@ -90,7 +90,7 @@ verbs::AttemptOutcome outcome_of(const Status& status) {
     return verbs::AttemptOutcome::kFull;
   }
   if (row_of(status.code()).retry == RetrySafety::kNo) {
-    return verbs::AttemptOutcome::kHopeless;
+    return verbs::AttemptOutcome::kFatal;
   }
   return verbs::AttemptOutcome::kBroken;
 }

@@ -441,8 +441,9 @@ Status TableVersionGuard::check_owner(const VersionMark& mark, const std::string
   if (!job.ok() && job.status().code() != Code::kNotFound) {
     return job.status().saying(use + ", whose status is unknown: " + job.status().message());
   }
-  const bool has_ended = !job.ok() || !is_active(job->course.state);
-  if (has_ended || std::to_string(job->course.submitted_at.millis()) != owner.substr(last + 1)) {
+  const bool has_ended = !job.ok() || !is_active(job->job_status.state);
+  if (has_ended ||
+      std::to_string(job->job_status.submitted_at.millis()) != owner.substr(last + 1)) {
     if (!mark.keys) {
       return Status::success();
     }

@@ -106,7 +106,7 @@ void CheckpointCleaner::clean(const std::string& job, std::set<std::string>& sub
   std::string current;
   std::set<std::string> needed = {*newest};
   if (status.ok()) {
-    current = std::to_string(status->course.submitted_at.millis());
+    current = std::to_string(status->job_status.submitted_at.millis());
     for (const uint64_t savepoint : status->savepoints) {
       const auto place = place_of(job, savepoint);
       if (!place.ok()) {
@@ -159,7 +159,7 @@ namespace {
 // The cluster considers a worker dead if it has heard nothing from it for this long. The time is
 // short so that the job of a dead worker produces results again within two seconds.
 constexpr auto kLease = std::chrono::milliseconds(1000);
-constexpr auto kBeatInterval = kLease / 5;
+constexpr auto kHeartbeatInterval = kLease / 5;
 // How long a STREAM.TAKE request waits for a job. It must be shorter than the client's timeout.
 constexpr auto kTakeWait = std::chrono::milliseconds(1000);
 constexpr auto kCleanInterval = std::chrono::seconds(10);
@@ -215,7 +215,7 @@ Status Worker::run() {
   while (!is_stopping) {
     weigh();
     reap();
-    beat();
+    send_heartbeat();
     prepare();
     request_jobs();
     clean();
@@ -250,7 +250,7 @@ void Worker::request_jobs() {
     const verbs::LeaseJobs verb = {options_.name, options_.pool, options_.slots,
                                    Duration::millis(kLease.count())};
     taking_ = ask(*waiting_, verb, Duration::millis(is_full ? 0 : kTakeWait.count()));
-    take_again_ = Clock::now() + (is_full ? kBeatInterval : Clock::duration());
+    take_again_ = Clock::now() + (is_full ? kHeartbeatInterval : Clock::duration());
   }
 }
 
@@ -347,21 +347,21 @@ void Worker::weigh() {
   }
 }
 
-void Worker::beat() {
-  if (beating_.has_value() && beating_->ready()) {
-    const auto said = beating_->wait();
-    beating_.reset();
-    if (said.ok()) {
-      hear(*said);
-    } else if (said.status().code() == Code::kNotFound) {
+void Worker::send_heartbeat() {
+  if (pending_heartbeat_.has_value() && pending_heartbeat_->ready()) {
+    const auto response = pending_heartbeat_->wait();
+    pending_heartbeat_.reset();
+    if (response.ok()) {
+      on_heartbeat_result(*response);
+    } else if (response.status().code() == Code::kNotFound) {
       // The cluster has declared this worker dead and taken its jobs away, so stop all of them.
-      hear({});
+      on_heartbeat_result({});
     }
   }
   const auto now = Clock::now();
-  if (!beating_.has_value() && now >= beat_at_ + kBeatInterval) {
-    beat_at_ = now;
-    beating_ = ask(*client_, verbs::Heartbeat{options_.name, options_.pool});
+  if (!pending_heartbeat_.has_value() && now >= heartbeat_at_ + kHeartbeatInterval) {
+    heartbeat_at_ = now;
+    pending_heartbeat_ = ask(*client_, verbs::Heartbeat{options_.name, options_.pool});
   }
 }
 
@@ -369,9 +369,9 @@ void Worker::beat() {
 // hands back listed jobs that are not running here, and kills running jobs that are not listed. The
 // list may be out of date. So a job is handed back only after a delay, and is killed only if it
 // started before the heartbeat was sent.
-void Worker::hear(const verbs::HeartbeatResult& said) {
+void Worker::on_heartbeat_result(const verbs::HeartbeatResult& response) {
   std::set<uint64_t> wanted;
-  for (const verbs::HeartbeatResult::Job& job : said.jobs) {
+  for (const verbs::HeartbeatResult::Job& job : response.jobs) {
     const uint64_t token = job.token.value();
     wanted.insert(token);
     const auto since = missing_.try_emplace(token, Clock::now()).first->second;
@@ -384,7 +384,7 @@ void Worker::hear(const verbs::HeartbeatResult& said) {
     return !wanted.contains(one.first) || jobs_.contains(one.first);
   });
   for (auto& [token, job] : jobs_) {
-    if (!wanted.contains(token) && job.since < beat_at_ && !job.is_unwanted) {
+    if (!wanted.contains(token) && job.since < heartbeat_at_ && !job.is_unwanted) {
       job.is_unwanted = true;
       say(job.assignment.job + " has ended or was cancelled, or another worker has it");
       // A job that runs on Flink would keep running if we killed the local process that monitors

@@ -102,8 +102,8 @@ class Worker {
 
   [[nodiscard]] static Result<Process> spawn();
   void request_jobs();
-  void beat();
-  void hear(const verbs::HeartbeatResult& said);
+  void send_heartbeat();
+  void on_heartbeat_result(const verbs::HeartbeatResult& response);
   // If a slot is free, starts the next job's process in advance, since the engine loads slowly.
   void prepare();
   [[nodiscard]] Status start(Assignment assignment);
@@ -121,8 +121,8 @@ class Worker {
   // The blocking STREAM.TAKE has its own connection, so that it does not delay heartbeats.
   const std::unique_ptr<Client> waiting_;
   std::optional<wire::PendingCall<verbs::LeaseJobs>> taking_;
-  std::optional<wire::PendingCall<verbs::Heartbeat>> beating_;
-  Clock::time_point beat_at_;            // when the last heartbeat was sent
+  std::optional<wire::PendingCall<verbs::Heartbeat>> pending_heartbeat_;
+  Clock::time_point heartbeat_at_;       // when the last heartbeat was sent
   Clock::time_point take_again_;         // earliest time of the next STREAM.TAKE
   Process next_;                         // a process started in advance for the next job
   Clock::time_point prepare_again_;      // earliest time to start another spare

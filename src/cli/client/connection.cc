@@ -166,15 +166,15 @@ class SocketConnection : public Connection {
     loop_.run();
     return result;
   }
-  // Like wait(), but periodically calls the function given to set_hope(), and aborts the operation
-  // if that function returns false.
+  // Like wait(), but periodically calls the function given to set_keep_waiting(), and aborts the
+  // operation if that function returns false.
   template <class Start>
-  Error wait_in_hope(Start start) {
+  Error wait_while_wanted(Start start) {
     Error result = asio::error::would_block;
     start(Done{&result});
     loop_.restart();
     while (loop_.run_for(kCancelCheckInterval), result == asio::error::would_block) {
-      if (!hope_()) {
+      if (!keep_waiting_()) {
         beast::get_lowest_layer(stream_).cancel();
         loop_.run();
         if (result) {
@@ -247,7 +247,7 @@ class SocketConnection : public Connection {
         attempt.problem = "this port is for Redis clients, not for HTTP";
         return;
       }
-      attempt.hopeless = call.waits && failed == asio::error::timed_out;
+      attempt.wait_aborted = call.waits && failed == asio::error::timed_out;
       attempt.problem = "the connection was lost: " + error.message();
       return;
     }
@@ -274,8 +274,8 @@ class SocketConnection : public Connection {
     const auto read = [&](Done done) { read_some(parser, done); };
     Error error;
     while (!error && !parser.is_done()) {
-      if (call.waits && hope_) {
-        error = wait_in_hope(read);
+      if (call.waits && keep_waiting_) {
+        error = wait_while_wanted(read);
       } else {
         error = wait(read);
       }

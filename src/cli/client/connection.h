@@ -23,7 +23,7 @@ struct SendAttempt {
   // True if a blocking call (Call::waits) timed out or was aborted, for example because the node
   // did not respond to the health checks that the client sends while it waits. The client then does
   // not reconnect to resend the call to that node.
-  bool hopeless = false;
+  bool wait_aborted = false;
   Answer answer;
 };
 
@@ -36,13 +36,15 @@ class Connection {
                                             const OnChunk* piece = nullptr) = 0;
   // Sets a callback that runs periodically during a blocking call (Call::waits). If the callback
   // returns false, the attempt is aborted.
-  void set_hope(std::function<bool()> hope) { hope_ = std::move(hope); }
+  void set_keep_waiting(std::function<bool()> keep_waiting) {
+    keep_waiting_ = std::move(keep_waiting);
+  }
   // Returns true if the connection was kept open after the last response. The server may have
   // closed it since, which only the next attempt reveals.
   [[nodiscard]] virtual bool usable() const = 0;
 
  protected:
-  std::function<bool()> hope_;
+  std::function<bool()> keep_waiting_;
 };
 
 [[nodiscard]] std::unique_ptr<Connection> make_connection(const Options& options,

@@ -157,8 +157,8 @@ struct HttpClient::State {
       connected_to = node;
     }
     probed_at = now();
-    const auto hope = [this, &call] { return !is_over(call) && gives_hope(); };
-    connection->set_hope(hope);
+    const auto keep_waiting = [this, &call] { return !is_over(call) && should_keep_waiting(); };
+    connection->set_keep_waiting(keep_waiting);
     const bool reused = connection->usable();
     SendAttempt attempt = connection->attempt(call, timeout);
     // If a reused connection fails, the server has probably closed it while it was idle. An
@@ -168,9 +168,9 @@ struct HttpClient::State {
     if (lost) {
       connection.reset();
     }
-    if (lost && reused && call.idempotent && !attempt.hopeless) {
+    if (lost && reused && call.idempotent && !attempt.wait_aborted) {
       connection = make_connection(options, node);
-      connection->set_hope(hope);
+      connection->set_keep_waiting(keep_waiting);
       const SendProgress before = attempt.reached;
       attempt = connection->attempt(call, timeout);
       // The request on the old connection may have taken effect, even if this retry cannot connect.
@@ -201,7 +201,7 @@ struct HttpClient::State {
   // Returns false if the node of a waiting call seems to be dead. A suspended node, or a machine
   // that failed suddenly, leaves its connections open, so this probes the node on a second
   // connection.
-  bool gives_hope() {
+  bool should_keep_waiting() {
     if (now() - probed_at < kBetweenProbes) {
       return true;
     }
@@ -302,10 +302,10 @@ Result<Answer> HttpClient::call(const Call& call) {
   state_->next_pause = kPauseFirst;
   Status last;
   const Instant begun = now();
-  Call sent = call;         // the call with the headers of this attempt
-  bool maybe_done = false;  // an attempt of this write may have taken effect
-  bool was_told = false;    // `last` came from a node, not from the connection
-  bool was_heard = false;   // a node has responded to an earlier attempt
+  Call sent = call;           // the call with the headers of this attempt
+  bool maybe_done = false;    // an attempt of this write may have taken effect
+  bool is_from_node = false;  // `last` came from a node, not from the connection
+  bool was_heard = false;     // a node has responded to an earlier attempt
   state_->is_wait_cut = false;
   const LeaseClock::time_point first = LeaseClock::now();
   for (int tries = 1;; ++tries) {
@@ -328,7 +328,7 @@ Result<Answer> HttpClient::call(const Call& call) {
         return std::move(attempt.answer);
       }
       last = status_of(attempt.answer);
-      was_told = last.code() != Code::kNotLeader;
+      is_from_node = last.code() != Code::kNotLeader;
       state_->is_wait_cut = was_heard && is_wait_given_up(last);
       if (last.reason() == Reason::kForgotten || state_->is_wait_cut) {
         return last;
@@ -346,7 +346,7 @@ Result<Answer> HttpClient::call(const Call& call) {
       }
       // If a node has responded to an earlier attempt with an error, keep that error. It is more
       // informative than this connection error.
-      if (!was_told) {
+      if (!is_from_node) {
         last = failure_of(attempt, asked);
       }
     }
@@ -358,7 +358,7 @@ Result<Answer> HttpClient::call(const Call& call) {
     }
     was_heard |= attempt.reached >= SendProgress::kSent;
     state_->go_elsewhere(attempt.reached == SendProgress::kAnswered ? &attempt.answer : nullptr);
-    if (!state_->pause(call, deadline, was_told && !maybe_done) || is_over(call)) {
+    if (!state_->pause(call, deadline, is_from_node && !maybe_done) || is_over(call)) {
       return unknown_if(maybe_done, last);
     }
   }

@@ -11,7 +11,7 @@
 namespace quorate::client {
 namespace {
 
-constexpr std::chrono::minutes kBetweenLessons(1);
+constexpr std::chrono::minutes kDiscoveryInterval(1);
 // The timeout for fetching the list of nodes. It is short because the caller's own request has to
 // wait for the fetch.
 constexpr Duration kStatusTimeout = Duration::seconds(1);
@@ -58,8 +58,9 @@ void ClusterIdentity::learn(const Options& options, const std::string& node,
   }
   const std::lock_guard lock(mutex_);
   said_[node] = cluster;
-  const auto agree = static_cast<size_t>(std::count_if(
-      said_.begin(), said_.end(), [cluster](const auto& said) { return said.second == cluster; }));
+  const auto agree = static_cast<size_t>(
+      std::count_if(said_.begin(), said_.end(),
+                    [cluster](const auto& response) { return response.second == cluster; }));
   if (cluster_.empty() || 2 * agree > options.nodes.size()) {
     cluster_ = cluster;
   }
@@ -71,7 +72,7 @@ void NodeDiscovery::learn(const Options& options, const std::string& node) {
     if (Clock::now() < learn_at_) {
       return;
     }
-    learn_at_ = Clock::now() + kBetweenLessons;
+    learn_at_ = Clock::now() + kDiscoveryInterval;
   }
   ClusterNodes found = ask_for_nodes(options, node);
   std::erase_if(found.addresses, [&options](const std::string& address) {

@@ -108,14 +108,14 @@ struct DecodedResponse : T {
 };
 
 // FormOf<T> is the struct into which a client decodes a response of type T. It is usually T itself.
-// If nodes send T in a different form, T::Shown, it is that struct. The exception is a T::Shown
-// without a default constructor, which cannot be decoded into. The client then uses T, and gets
-// only the fields that both structs have.
+// If nodes send T in a different form, T::ClientForm, it is that struct. The exception is a
+// T::ClientForm without a default constructor, which cannot be decoded into. The client then uses
+// T, and gets only the fields that both structs have.
 template <class T>
 struct FormOf : std::type_identity<T> {};
 template <class T>
-requires std::default_initializable<typename T::Shown>
-struct FormOf<T> : std::type_identity<typename T::Shown> {
+requires std::default_initializable<typename T::ClientForm>
+struct FormOf<T> : std::type_identity<typename T::ClientForm> {
 };
 template <class V>
 using AnswerOf = typename FormOf<typename V::Answer>::type;

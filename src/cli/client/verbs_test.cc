@@ -132,37 +132,38 @@ Result<DecodedResponse<Stored>> stored(const std::string& text) {
 }
 
 TEST(typed_answers, all_kinds_of_fields_are_read) {
-  const auto said = stored(R"({"count":18446744073709551615,"new":true,"lease_ms":12,"at_ms":1000,
+  const auto response =
+      stored(R"({"count":18446744073709551615,"new":true,"lease_ms":12,"at_ms":1000,
       "age_ms":30,"end_ms":null,"first":{"name_base64":"/w=="},"others":[{"sizes":[1,2]}],
       "tags":{"a":"b","c_base64":"/w=="}})");
-  ASSERT_TRUE(said.ok());
-  EXPECT_EQ(said->count, UINT64_MAX);
-  EXPECT_TRUE(said->is_new);
-  EXPECT_EQ(said->lease, Duration::millis(12));
-  EXPECT_EQ(said->age_of(said->at), Duration::millis(30));
-  EXPECT_EQ(said->end, Stamp::never());
-  EXPECT_EQ(said->first.name, "\xff");
-  EXPECT_EQ(said->others, (std::vector<Piece>{{"", 1, {1, 2}}}));
-  EXPECT_EQ(said->tags, (std::vector<Tag>{{"a", "b"}, {"c", "\xff"}}));
+  ASSERT_TRUE(response.ok());
+  EXPECT_EQ(response->count, UINT64_MAX);
+  EXPECT_TRUE(response->is_new);
+  EXPECT_EQ(response->lease, Duration::millis(12));
+  EXPECT_EQ(response->age_of(response->at), Duration::millis(30));
+  EXPECT_EQ(response->end, Stamp::never());
+  EXPECT_EQ(response->first.name, "\xff");
+  EXPECT_EQ(response->others, (std::vector<Piece>{{"", 1, {1, 2}}}));
+  EXPECT_EQ(response->tags, (std::vector<Tag>{{"a", "b"}, {"c", "\xff"}}));
 }
 
 TEST(typed_answers, an_unknown_or_mistyped_field_is_ignored) {
-  const auto said = stored(R"({"count":"many","lease_ms":-1,"first":3,"others":{},"later":1})");
-  ASSERT_TRUE(said.ok());
-  EXPECT_EQ(said->count, 7U);
-  EXPECT_EQ(said->lease, Duration());
-  EXPECT_EQ(said->first, Piece());
-  EXPECT_TRUE(said->others.empty());
+  const auto response = stored(R"({"count":"many","lease_ms":-1,"first":3,"others":{},"later":1})");
+  ASSERT_TRUE(response.ok());
+  EXPECT_EQ(response->count, 7U);
+  EXPECT_EQ(response->lease, Duration());
+  EXPECT_EQ(response->first, Piece());
+  EXPECT_TRUE(response->others.empty());
   EXPECT_EQ(stored("<html>").status().code(), Code::kInternal);
 }
 
 TEST(typed_answers, nested_structs_are_read_from_a_flat_redis_map) {
   const auto body = std::make_shared<ResponseBody>();
   body->tree = boost::json::array{"count", 2, "name", "p", "tags", boost::json::array{"a", "b"}};
-  const auto said = received<Stored>(body);
-  EXPECT_EQ(said->count, 2U);
-  EXPECT_EQ(said->first.name, "p");
-  EXPECT_EQ(said->tags, (std::vector<Tag>{{"a", "b"}}));
+  const auto response = received<Stored>(body);
+  EXPECT_EQ(response->count, 2U);
+  EXPECT_EQ(response->first.name, "p");
+  EXPECT_EQ(response->tags, (std::vector<Tag>{{"a", "b"}}));
 }
 
 }  // namespace

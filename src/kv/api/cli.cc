@@ -393,7 +393,7 @@ ExitCode run_declared(Session& session, const VerbInfo& verb) {
     return session.fail_input(value.status());
   }
   return show(session, send_verb(session, verb, *fields, std::move(*value)),
-              [&](const json::object& answer) { return said_of(verb.verb, answer); });
+              [&](const json::object& answer) { return summary_text_of(verb.verb, answer); });
 }
 
 std::span<const Command> kv_commands() { return kKvCommands; }

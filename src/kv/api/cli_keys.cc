@@ -120,7 +120,7 @@ ExitCode increment(Session& session, bool down) {
   json::object fields = fields_given(session, verb).value();
   fields["by"] = down ? -by : by;
   return show(session, send_verb(session, verb, fields),
-              [&verb](const json::object& answer) { return said_of(verb.verb, answer); });
+              [&verb](const json::object& answer) { return summary_text_of(verb.verb, answer); });
 }
 
 ExitCode touch(Session& session, const Result<json::object>& fields) {
@@ -350,7 +350,7 @@ ExitCode print_pages(Session& session, const verb::VerbInfo& verb, Result<json::
 // Prints `count`, the number of affected keys, summed over all requests that a command has sent.
 ExitCode print_count(Session& session, const verb::Verb& verb, uint64_t count) {
   const json::object sum = {{"count", count}};
-  session.print(session.json() ? json::serialize(sum) + "\n" : said_of(verb, sum));
+  session.print(session.json() ? json::serialize(sum) + "\n" : summary_text_of(verb, sum));
   return ExitCode::kDone;
 }
 

@@ -72,7 +72,7 @@ std::string describe(const json::object& keyspace) {
 
 // Copies the quota and compression flags into the request body. The value "none" becomes null,
 // which removes a quota or turns compression off.
-Status put_wishes(const Arguments& arguments, json::object& body) {
+Status put_settings_update(const Arguments& arguments, json::object& body) {
   for (const auto& [flag, name] :
        {std::pair("--keys-max", "keys_max"), std::pair("--bytes-max", "bytes_max"),
         std::pair("--compress-above", "compress_above")}) {
@@ -94,7 +94,7 @@ Status put_wishes(const Arguments& arguments, json::object& body) {
 ExitCode create(Session& session) {
   const Arguments& arguments = session.arguments();
   json::object body = {{"name", arguments.words[0]}};
-  if (const Status status = put_wishes(arguments, body); !status.ok()) {
+  if (const Status status = put_settings_update(arguments, body); !status.ok()) {
     return session.usage_error(status.message());
   }
   if (const auto text = arguments.value("--partitions")) {
@@ -109,7 +109,7 @@ ExitCode create(Session& session) {
 
 ExitCode change(Session& session) {
   json::object body;
-  const Status status = put_wishes(session.arguments(), body);
+  const Status status = put_settings_update(session.arguments(), body);
   if (!status.ok() || body.empty()) {
     return session.usage_error(status.ok() ? "give --keys-max, --bytes-max or --compress-above"
                                            : status.message());

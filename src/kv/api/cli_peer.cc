@@ -180,13 +180,13 @@ Status RedisPeer::add_tls(const std::string& host, const std::string& authority)
   return Status::success();
 }
 
-bool RedisPeer::next_part(redis::ReplyElement& part) {
+bool RedisPeer::next_part(redis::ReplyElement& element) {
   for (;;) {
     std::string_view rest = std::string_view(received_).substr(taken_);
     if (!rest.empty() && std::string_view("+-:$*").find(rest.front()) == std::string_view::npos) {
       return false;
     }
-    if (redis::take_part(rest, part)) {
+    if (redis::take_part(rest, element)) {
       taken_ = received_.size() - rest.size();
       return true;
     }
@@ -227,7 +227,7 @@ Result<std::vector<ReplyTree>> RedisPeer::run(const std::vector<Strings>& comman
 
 Status RedisPeer::receive(ReplyTree& reply) {
   reply = {};
-  if (!kv::read_reply([this](redis::ReplyElement& part) { return next_part(part); }, reply)) {
+  if (!kv::read_reply([this](redis::ReplyElement& element) { return next_part(element); }, reply)) {
     return Status(Code::kUnavailable,
                   name_ + " did not send a valid Redis reply: " + socket_problem());
   }

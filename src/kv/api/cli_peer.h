@@ -72,7 +72,7 @@ class RedisPeer final : public Peer {
     void operator()(bio_st* socket) const;
   };
   [[nodiscard]] Status add_tls(const std::string& host, const std::string& authority);
-  [[nodiscard]] bool next_part(redis::ReplyElement& part);
+  [[nodiscard]] bool next_part(redis::ReplyElement& element);
 
   std::unique_ptr<bio_st, ConnectionCloser> socket_;
   std::string name_;

@@ -11,12 +11,12 @@ const ReplyTree kNoReply;
 
 bool read_nested(const std::function<bool(redis::ReplyElement&)>& next, ReplyTree& reply,
                  size_t depth) {
-  redis::ReplyElement part;
-  if (depth == kReplyDepthMax || !next(part)) {
+  redis::ReplyElement element;
+  if (depth == kReplyDepthMax || !next(element)) {
     return false;
   }
-  reply = {.kind = part.kind, .text = std::string(part.text), .number = part.number};
-  for (int64_t left = part.kind == '*' ? part.number : 0; left > 0; --left) {
+  reply = {.kind = element.kind, .text = std::string(element.text), .number = element.number};
+  for (int64_t left = element.kind == '*' ? element.number : 0; left > 0; --left) {
     if (!read_nested(next, reply.items.emplace_back(), depth + 1)) {
       return false;
     }
@@ -52,7 +52,8 @@ bool read_reply(const std::function<bool(redis::ReplyElement&)>& next, ReplyTree
 }
 
 bool take_reply(std::string_view& bytes, ReplyTree& reply) {
-  return read_reply([&bytes](redis::ReplyElement& part) { return take_part(bytes, part); }, reply);
+  return read_reply([&bytes](redis::ReplyElement& element) { return take_part(bytes, element); },
+                    reply);
 }
 
 std::optional<redis::Type> type_named(std::string_view name) {

@@ -950,16 +950,16 @@ bool is_for_copying(redis::Arguments words) {
 }
 
 bool take_words(std::string_view& body, std::vector<std::string_view>& words) {
-  redis::ReplyElement part;
-  if (!take_part(body, part) || part.kind != '*' || part.number == 0) {
+  redis::ReplyElement element;
+  if (!take_part(body, element) || element.kind != '*' || element.number == 0) {
     return false;
   }
   words.clear();
-  for (int64_t left = part.number; left > 0; --left) {
-    if (!take_part(body, part) || part.kind != '$') {
+  for (int64_t left = element.number; left > 0; --left) {
+    if (!take_part(body, element) || element.kind != '$') {
       return false;
     }
-    words.push_back(part.text);
+    words.push_back(element.text);
   }
   return true;
 }

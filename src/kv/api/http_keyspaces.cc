@@ -69,8 +69,8 @@ kv::Keyspaces::Done<kv::Keyspace> answer_changed(const Responder& responder) {
 
 // Reads an optional setting from the body. A missing field leaves `wish` unset, which keeps the
 // setting. A null becomes 0, which removes a quota or turns compression off.
-Status read_wish(const boost::json::object& body, std::string_view name,
-                 std::optional<uint64_t>& wish) {
+Status read_optional_setting(const boost::json::object& body, std::string_view name,
+                             std::optional<uint64_t>& wish) {
   const Result<std::optional<uint64_t>> number = number_field(body, name);
   RETURN_IF_ERROR(number);
   if (body.contains({name.data(), name.size()})) {
@@ -79,10 +79,11 @@ Status read_wish(const boost::json::object& body, std::string_view name,
   return Status::success();
 }
 
-Status read_wishes(const boost::json::object& body, kv::Keyspaces::SettingsUpdate& wishes) {
-  RETURN_IF_ERROR(read_wish(body, "keys_max", wishes.keys_max));
-  RETURN_IF_ERROR(read_wish(body, "bytes_max", wishes.bytes_max));
-  return read_wish(body, "compress_above", wishes.compress_above);
+Status read_settings_update(const boost::json::object& body,
+                            kv::Keyspaces::SettingsUpdate& requested) {
+  RETURN_IF_ERROR(read_optional_setting(body, "keys_max", requested.keys_max));
+  RETURN_IF_ERROR(read_optional_setting(body, "bytes_max", requested.bytes_max));
+  return read_optional_setting(body, "compress_above", requested.compress_above);
 }
 
 Status create(const KeyspaceHandlers& rows, const Request& request, const Responder& responder) {
@@ -97,7 +98,7 @@ Status create(const KeyspaceHandlers& rows, const Request& request, const Respon
   if (partitions > UINT32_MAX) {
     return Status(Code::kInvalidArgument, "'partitions' is too large");
   }
-  RETURN_IF_ERROR(read_wishes(body, creation.wishes));
+  RETURN_IF_ERROR(read_settings_update(body, creation.requested));
   creation.partitions = static_cast<uint32_t>(partitions);
   creation.key = options.key;
   rows.keyspaces.create(creation, answer_changed(responder));
@@ -108,9 +109,9 @@ Status change(const KeyspaceHandlers& rows, const Request& request, const Respon
   const Result<boost::json::object> body =
       read_body(request, {"keys_max", "bytes_max", "compress_above"});
   RETURN_IF_ERROR(body);
-  kv::Keyspaces::SettingsUpdate wishes;
-  RETURN_IF_ERROR(read_wishes(*body, wishes));
-  rows.keyspaces.change(request.parameter("name"), wishes, answer_changed(responder));
+  kv::Keyspaces::SettingsUpdate requested;
+  RETURN_IF_ERROR(read_settings_update(*body, requested));
+  rows.keyspaces.change(request.parameter("name"), requested, answer_changed(responder));
   return Status::success();
 }
 

@@ -345,7 +345,7 @@ struct BadRow {
 };
 
 TEST_F(KvOverHttp, bad_requests_are_refused_before_anything_is_proposed) {
-  groups_.weather = Status(Code::kInternal, "must not be reached");
+  groups_.injected_error = Status(Code::kInternal, "must not be reached");
   const BadRow rows[] = {
       {Method::kPost, "/v1/kv:put_many", "{", 400},
       {Method::kPost, "/v1/kv:put_many", "[]", 400},
@@ -382,7 +382,7 @@ TEST_F(KvOverHttp, bad_requests_are_refused_before_anything_is_proposed) {
 }
 
 TEST_F(KvOverHttp, an_environment_error_maps_to_its_http_status) {
-  groups_.weather = Status(Code::kUnknownOutcome, "the leader went away");
+  groups_.injected_error = Status(Code::kUnknownOutcome, "the leader went away");
   const Response lost = say(Method::kPut, "/v1/kv/k", "v");
   EXPECT_EQ(lost.status, 504);
   EXPECT_NE(lost.body.find("\"code\":\"unknown_outcome\""), std::string::npos);

@@ -24,17 +24,17 @@ class TwoGroups final : public state::NotifyingProposer {
   TwoGroups() : machines_(registry(), kv::kTestGroups) { kv::found(machines_, now); }
 
   void propose(const state::Command& command, state::Done done) override {
-    if (!weather.ok()) {
-      done(weather, {}, {});
+    if (!injected_error.ok()) {
+      done(injected_error, {}, {});
       return;
     }
-    const state::Machines::ApplyResult said = machines_.apply(command, now);
-    done(said.status, said.answer, {command.group, machines_.index(), {}, NodeId(7)});
+    const state::Machines::ApplyResult response = machines_.apply(command, now);
+    done(response.status, response.answer, {command.group, machines_.index(), {}, NodeId(7)});
   }
   void query(const state::Query& query, state::Done done) override {
-    const state::Machines::ApplyResult said = machines_.query(query, now);
+    const state::Machines::ApplyResult response = machines_.query(query, now);
     last_mode = query.mode;
-    done(said.status, said.answer, {query.group, machines_.index(), staleness, NodeId(7)});
+    done(response.status, response.answer, {query.group, machines_.index(), staleness, NodeId(7)});
   }
   state::LocalRead read_here(GroupId, state::ServiceId, state::ReadMode) override { return {}; }
   [[nodiscard]] uint32_t groups() const override { return kv::kTestGroups; }
@@ -43,7 +43,7 @@ class TwoGroups final : public state::NotifyingProposer {
   }
 
   Stamp now = Stamp::from_millis(1'000'000);
-  Status weather;
+  Status injected_error;
   state::ReadMode last_mode;
   Duration staleness = Duration::millis(3);  // the staleness that reads report
 

@@ -161,7 +161,7 @@ TEST_F(WatchOverHttp, a_transaction_runs_either_its_then_or_its_else_branch) {
 }
 
 TEST_F(WatchOverHttp, wrong_transactions_are_refused_before_anything_is_proposed) {
-  groups_.weather = Status(Code::kInternal, "must not be reached");
+  groups_.injected_error = Status(Code::kInternal, "must not be reached");
   for (const char* body :
        {"{}", R"({"then":{}})", R"({"then":[1]})", R"({"then":[{"op":"put","key":"a"}]})",
         R"({"then":[{"op":"jump","key":"a"}]})", R"({"then":[{"op":"get"}]})",

@@ -131,10 +131,10 @@ void CacheProtocol::on_fetched(coherence::CacheHolder::RequestId request, const 
       filled = holder_.failed(request);
     }
   }
-  const auto tell = [&](coherence::CacheHolder::ReaderId id, const Status& said,
+  const auto tell = [&](coherence::CacheHolder::ReaderId id, const Status& response,
                         std::string_view found) {
     auto reader = readers_.extract(id);
-    reader.mapped().done(said, found, origin);
+    reader.mapped().done(response, found, origin);
   };
   const Instant now = ports_.now();
   // Concurrent misses share one request to the leader. Its response may be too old for readers that

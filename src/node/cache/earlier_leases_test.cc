@@ -23,8 +23,8 @@ class EarlierLeases : public OneNode {
     const coherence::CachingRule rule = {
         .add_touched = [](std::string_view,
                           coherence::TouchedLines& lines) { lines.everything = true; },
-        .keepable = [](const state::AnyMachine&, std::string_view,
-                       Stamp) { return std::optional<coherence::Cacheable>(); }};
+        .cacheable = [](const state::AnyMachine&, std::string_view,
+                        Stamp) { return std::optional<coherence::Cacheable>(); }};
     options_.cache.rules.add(ServiceId::kKv, rule);
     options_.cache.rules.add(ServiceId::kLock, rule);
   }

@@ -65,7 +65,7 @@ class GroupGate final : public CacheGate {
     Instant leads_since;
     Instant marked_at;  // when the length of the cache lease was last proposed to the log
     Index unwatched;    // entries through this index were proposed without invalidating caches
-    std::array<Admission, 2> passages;
+    std::array<Admission, 2> admissions;
   };
 
   [[nodiscard]] coherence::TouchedLines touched_by(std::string_view payload) const;
@@ -99,11 +99,11 @@ bool GroupGate::may_pass(EntrySource source, std::string_view payload, Instant n
   coherence::CacheHome& home = caching_.home();
   bool passes = know_earlier_leaders();
   if (passes && home.watches(group_.id())) {
-    Admission& passage = term_.passages[static_cast<size_t>(source)];
-    if (!passage.is_open) {
-      passage = {true, home.begin_write(group_.id(), touched_by(payload), now)};
+    Admission& admission = term_.admissions[static_cast<size_t>(source)];
+    if (!admission.is_open) {
+      admission = {true, home.begin_write(group_.id(), touched_by(payload), now)};
     }
-    passes = home.may_propose(group_.id(), passage.ticket, now);
+    passes = home.may_propose(group_.id(), admission.ticket, now);
   }
   term_.is_waited_for = term_.is_waited_for || !passes;
   return passes;
@@ -120,13 +120,13 @@ coherence::TouchedLines GroupGate::touched_by(std::string_view payload) const {
 }
 
 void GroupGate::passed(EntrySource source, const Result<Index>& index) {
-  const Admission passage = std::exchange(term_.passages[static_cast<size_t>(source)], {});
-  if (passage.is_open) {
+  const Admission admission = std::exchange(term_.admissions[static_cast<size_t>(source)], {});
+  if (admission.is_open) {
     coherence::CacheHome& home = caching_.home();
     if (index.ok()) {
-      home.proposed(group_.id(), passage.ticket, *index);
+      home.proposed(group_.id(), admission.ticket, *index);
     } else {
-      home.withdraw(group_.id(), passage.ticket);
+      home.withdraw(group_.id(), admission.ticket);
     }
   }
 }
@@ -198,10 +198,10 @@ void GroupGate::write_fill(const WaitingRead& read, Stamp time, std::string& ans
   // must have routed the query by the region's current settings (state/routing.h).
   if (group_.machine().is_current(state::take_routing(query)) && caching_.may_keep(read.keeper) &&
       machine != nullptr && group_.raft().lease_read(now).has_value()) {
-    const std::optional<coherence::Cacheable> keepable =
-        context_.options.cache.rules.keepable(read.service, *machine, query, time);
-    if (keepable.has_value() && may_be_kept(now)) {
-      fill = caching_.fill(group_.id(), *keepable, read.keeper);
+    const std::optional<coherence::Cacheable> cacheable =
+        context_.options.cache.rules.cacheable(read.service, *machine, query, time);
+    if (cacheable.has_value() && may_be_kept(now)) {
+      fill = caching_.fill(group_.id(), *cacheable, read.keeper);
     }
   }
   coherence::encode(fill, answer);
@@ -232,8 +232,8 @@ void GroupGate::tick(Instant now) {
   if (!store.is_handed_over(group_.id())) {
     return;
   }
-  if (const NodeId heir = handover_.tick(store, group_.id(), now); !heir.none()) {
-    (void)group_.transfer_at_once(heir);
+  if (const NodeId transferee = handover_.tick(store, group_.id(), now); !transferee.none()) {
+    (void)group_.transfer_at_once(transferee);
   }
   // During a leadership transfer and its preparation, write-back caches accept no new dirty values.
   // If the transfer has failed, this call lets them accept dirty values again.
@@ -253,10 +253,10 @@ CacheProtocol::Settings caching_settings(const Options& options, const state::Re
 
 }  // namespace
 
-NodeCache::NodeCache(Context& context, const Dependencies& parts, state::Proposer& proposer,
+NodeCache::NodeCache(Context& context, const Dependencies& deps, state::Proposer& proposer,
                      const state::Registry& registry, uint64_t incarnation)
     : context_(context),
-      parts_(parts),
+      deps_(deps),
       caching_(*this, proposer, caching_settings(context.options, registry, incarnation)) {}
 
 std::unique_ptr<CacheGate> NodeCache::make_gate(Group& group) {
@@ -264,8 +264,8 @@ std::unique_ptr<CacheGate> NodeCache::make_gate(Group& group) {
 }
 
 bool NodeCache::is_certain(GroupId id) {
-  Group* const here = parts_.replicas.find(id);
-  if (here == nullptr || !here->leads() || !parts_.failure.ok()) {
+  Group* const here = deps_.replicas.find(id);
+  if (here == nullptr || !here->leads() || !deps_.failure.ok()) {
     return false;
   }
   // An idle (quiet) group sends no heartbeats, so it must be woken up to renew the leader's lease.
@@ -276,46 +276,46 @@ bool NodeCache::is_certain(GroupId id) {
 }
 
 void NodeCache::send(NodeId peer, const coherence::Message& message) {
-  parts_.outboxes.fastest_to(peer).add(
+  deps_.outboxes.fastest_to(peer).add(
       peer, GroupId(), rpc::ItemKind::kCache,
       [&message](std::string& out) { coherence::encode(message, out); });
-  parts_.turns.schedule();
+  deps_.turns.schedule();
 }
 
 void NodeCache::fetch(const state::Query& query, state::Done done) {
   const bool is_at_home = query.service == coherence::State::kService;
-  parts_.requests.read(is_at_home ? ForwardKind::kHomeRead : ForwardKind::kFetch, query,
-                       std::move(done));
+  deps_.requests.read(is_at_home ? ForwardKind::kHomeRead : ForwardKind::kFetch, query,
+                      std::move(done));
 }
 
 void NodeCache::change(const state::Query& request, state::Done done) {
-  parts_.requests.read(ForwardKind::kChange, request, std::move(done));
+  deps_.requests.read(ForwardKind::kChange, request, std::move(done));
 }
 
 void NodeCache::go_on(GroupId id) {
-  if (Group* const here = parts_.replicas.find(id); here != nullptr) {
+  if (Group* const here = deps_.replicas.find(id); here != nullptr) {
     here->go_on();
   }
 }
 
 bool NodeCache::leads(GroupId id) const {
-  const Group* const here = parts_.replicas.find(id);
+  const Group* const here = deps_.replicas.find(id);
   return here != nullptr && here->leads();
 }
 
 bool NodeCache::knows_earlier_leaders(GroupId id) {
-  Group* const here = parts_.replicas.find(id);
+  Group* const here = deps_.replicas.find(id);
   return here != nullptr && gate_of(*here).know_earlier_leaders();
 }
 
 bool NodeCache::may_be_kept(GroupId id) {
-  Group* const here = parts_.replicas.find(id);
+  Group* const here = deps_.replicas.find(id);
   return here != nullptr && gate_of(*here).may_be_kept(now());
 }
 
 coherence::RegionEpoch NodeCache::place_of(GroupId id, uint32_t region) const {
   const state::AnyMachine* const machine =
-      parts_.replicas.find(id)->machine().service(coherence::State::kService);
+      deps_.replicas.find(id)->machine().service(coherence::State::kService);
   return state::typed<coherence::State>(machine)->place_of(region);
 }
 

@@ -35,9 +35,9 @@ class CacheHandover {
 
   enum class HandoverState : uint8_t { kReady, kSaving, kRefused };
 
-  // Starts saving the group's write-back caches before the leadership moves to `heir`. REQUIRES:
-  // this node leads the group.
-  [[nodiscard]] HandoverState begin(coherence::HomeStore& store, GroupId group, NodeId heir,
+  // Starts saving the group's write-back caches before the leadership moves to `transferee`.
+  // REQUIRES: this node leads the group.
+  [[nodiscard]] HandoverState begin(coherence::HomeStore& store, GroupId group, NodeId transferee,
                                     Instant now) {
     if (store.unsaved(group) == 0) {
       return HandoverState::kReady;
@@ -49,7 +49,7 @@ class CacheHandover {
       return HandoverState::kRefused;
     }
     store.hand_over(group, true);
-    heir_ = heir;
+    transferee_ = transferee;
     until_ = now + kTimeout;
     return HandoverState::kSaving;
   }
@@ -58,21 +58,21 @@ class CacheHandover {
   // leadership transfer can begin. Returns zero until then, and after a timeout.
   [[nodiscard]] NodeId tick(const coherence::HomeStore& store, GroupId group, Instant now) {
     if (is_saving() && store.unsaved(group) == 0) {
-      return std::exchange(heir_, NodeId());
+      return std::exchange(transferee_, NodeId());
     }
     if (is_saving() && now >= until_) {
-      heir_ = NodeId();
+      transferee_ = NodeId();
       again_ = now + kPause;
     }
     return {};
   }
 
-  [[nodiscard]] bool is_saving() const { return !heir_.none(); }
+  [[nodiscard]] bool is_saving() const { return !transferee_.none(); }
   // Called when this node loses the leadership.
-  void end() { heir_ = NodeId(); }
+  void end() { transferee_ = NodeId(); }
 
  private:
-  NodeId heir_;
+  NodeId transferee_;
   Instant until_;
   Instant again_;
 };
@@ -93,7 +93,7 @@ class NodeCache final : private CacheProtocolHost {
     const Status& failure;  // the node's fatal disk error, if it has had one
   };
 
-  NodeCache(Context& context, const Dependencies& parts, state::Proposer& proposer,
+  NodeCache(Context& context, const Dependencies& deps, state::Proposer& proposer,
             const state::Registry& registry, uint64_t incarnation);
 
   // Creates the gate that delays the writes of `group` until cached copies are invalidated. The
@@ -115,7 +115,7 @@ class NodeCache final : private CacheProtocolHost {
   Stamp wall() const override { return context_.clock.wall(); }
 
   Context& context_;
-  const Dependencies parts_;
+  const Dependencies deps_;
   CacheProtocol caching_;
 };
 

@@ -13,8 +13,8 @@ namespace {
 
 enum class BootstrapStage : uint8_t {
   kNew,
-  kLived,
-  kFounded
+  kSeenElection,
+  kBootstrapped
 };  // the numbers are part of the protocol
 
 }  // namespace
@@ -25,17 +25,17 @@ Status Bootstrapper::begin(bool groups_unknown, Instant now) {
   }
   const bool alone = options_.initial.size() == 1;
   const bool is_empty = !groups_unknown && !site_.has_replicas();
-  const bool asks = alone ? is_empty && options_.lone_founder_listens > Duration()
+  const bool asks = alone ? is_empty && options_.lone_bootstrap_delay > Duration()
                           : !MUTANT(founds_without_asking);
   if (asks) {
     // Remove any replicas on this disk. They come from an interrupted first start, and never
     // acknowledged anything. If they voted or led now, the other initial nodes would wrongly
     // conclude that the cluster has been in use.
     site_.destroy_all();
-    has_lived_ = false;
+    has_seen_election_ = false;
     is_pending_ = true;
     if (alone) {
-      founds_alone_at_ = now + options_.lone_founder_listens;
+      founds_alone_at_ = now + options_.lone_bootstrap_delay;
     }
     return Status::success();
   }
@@ -59,10 +59,10 @@ void Bootstrapper::tick(Instant now) {
 
 std::string Bootstrapper::stage() const {
   BootstrapStage stage = BootstrapStage::kNew;
-  if (has_lived_) {
-    stage = BootstrapStage::kLived;
-  } else if (has_founded()) {
-    stage = BootstrapStage::kFounded;
+  if (has_seen_election_) {
+    stage = BootstrapStage::kSeenElection;
+  } else if (has_bootstrapped()) {
+    stage = BootstrapStage::kBootstrapped;
   }
   std::string bytes;
   Writer writer(bytes);
@@ -75,7 +75,7 @@ std::string Bootstrapper::stage() const {
 // Returns true if the groups that this node created at bootstrap are durable. Only then may it tell
 // its peers that it has them (the stage "founded"), because a restart could otherwise lose them. A
 // node without replicas has nothing to make durable.
-bool Bootstrapper::has_founded() const {
+bool Bootstrapper::has_bootstrapped() const {
   return !is_pending_ && (storage_.identity().established || !site_.has_replicas());
 }
 
@@ -84,21 +84,22 @@ bool Bootstrapper::has_founded() const {
 void Bootstrapper::on_stage(NodeId from, std::string_view bytes) {
   Reader reader(bytes);
   const auto stage = static_cast<BootstrapStage>(reader.u8());
-  const bool lived = stage == BootstrapStage::kLived;
+  const bool lived = stage == BootstrapStage::kSeenElection;
   const uint64_t partitions = reader.varint();
   const uint64_t groups = reader.varint();
-  const bool founder = std::any_of(options_.initial.begin(), options_.initial.end(),
-                                   [from](const Peer& peer) { return peer.id == from; });
-  if ((!is_pending_ && !awaits_founders()) || (!lived && !founder) ||
-      stage > BootstrapStage::kFounded || !reader.done() || partitions == 0 ||
+  const bool initial_member = std::any_of(options_.initial.begin(), options_.initial.end(),
+                                          [from](const Peer& peer) { return peer.id == from; });
+  if ((!is_pending_ && !awaits_founders()) || (!lived && !initial_member) ||
+      stage > BootstrapStage::kBootstrapped || !reader.done() || partitions == 0 ||
       partitions > groups || groups > kSlots) {
     return;
   }
   if (!is_pending_) {
-    if (has_founded() && (lived || (stage == BootstrapStage::kFounded && all_are_ready(from)))) {
+    if (has_bootstrapped() &&
+        (lived || (stage == BootstrapStage::kBootstrapped && all_are_ready(from)))) {
       // Every node needs a replica of the meta group. Create it now if this node is not one of that
       // group's initial voters.
-      has_lived_ = site_.join();
+      has_seen_election_ = site_.join();
     }
     return;
   }
@@ -118,8 +119,8 @@ void Bootstrapper::on_stage(NodeId from, std::string_view bytes) {
     is_pending_ = false;  // join() cannot create a replica while pending
     storage_.establish_later();
     // This creates only the replica of the meta group. Placement creates the others later.
-    has_lived_ = site_.join();
-    is_pending_ = !has_lived_;
+    has_seen_election_ = site_.join();
+    is_pending_ = !has_seen_election_;
     return;
   }
   if (all_are_ready(from)) {
@@ -128,9 +129,9 @@ void Bootstrapper::on_stage(NodeId from, std::string_view bytes) {
   }
 }
 
-bool Bootstrapper::all_are_ready(NodeId founder) {
-  if (std::find(ready_.begin(), ready_.end(), founder) == ready_.end()) {
-    ready_.push_back(founder);
+bool Bootstrapper::all_are_ready(NodeId initial_member) {
+  if (std::find(ready_.begin(), ready_.end(), initial_member) == ready_.end()) {
+    ready_.push_back(initial_member);
   }
   return ready_.size() + 1 >= options_.initial.size();
 }

@@ -74,16 +74,18 @@ class Bootstrapper {
   void on_stage(NodeId from, std::string_view bytes);
   void tick(Instant now);
   // Called when a local replica has seen an election, which shows that the cluster is in use.
-  void note_life() { has_lived_ = true; }
+  void note_election() { has_seen_election_ = true; }
 
   // Encodes this node's progress in bootstrapping the cluster, to be sent with its heartbeats.
   [[nodiscard]] std::string stage() const;
   // True while this node has no groups, because it waits for the cluster's other initial nodes.
   [[nodiscard]] bool is_pending() const { return is_pending_; }
-  [[nodiscard]] bool has_lived() const { return has_lived_; }
+  [[nodiscard]] bool has_seen_election() const { return has_seen_election_; }
   // True until all initial nodes (founders) of a new cluster have created their groups. The local
   // replicas must not vote, campaign or serve until then.
-  [[nodiscard]] bool awaits_founders() const { return !has_lived_ && options_.initial.size() > 1; }
+  [[nodiscard]] bool awaits_founders() const {
+    return !has_seen_election_ && options_.initial.size() > 1;
+  }
   // The cluster's initial nodes that this node still waits for during the bootstrap.
   [[nodiscard]] std::vector<NodeId> awaited() const;
   // Returns the meta group's first command, which records the initial nodes and settings. Returns
@@ -92,10 +94,10 @@ class Bootstrapper {
 
  private:
   // True if the initial log entries of this node's groups are durable.
-  [[nodiscard]] bool has_founded() const;
-  // Records that `founder` has reached this node's bootstrap stage, and returns true if all
+  [[nodiscard]] bool has_bootstrapped() const;
+  // Records that `initial_member` has reached this node's bootstrap stage, and returns true if all
   // founders have.
-  [[nodiscard]] bool all_are_ready(NodeId founder);
+  [[nodiscard]] bool all_are_ready(NodeId initial_member);
   [[nodiscard]] bool agree_on_size(bool has_groups, uint32_t groups, uint32_t partitions);
   void found() { site_.found(std::exchange(is_pending_, false)); }
 
@@ -106,7 +108,7 @@ class Bootstrapper {
   std::vector<NodeId> ready_;   // founders that have reached this node's stage
   bool is_pending_ = false;     // this node waits for the other founders and has no groups yet
   bool size_is_final_ = false;  // a node that already has groups has reported how many there are
-  bool has_lived_ = false;      // the replicas here may have taken part in elections
+  bool has_seen_election_ = false;  // the replicas here may have taken part in elections
   // If this is a cluster's only initial node (founder), an empty directory may mean a new cluster
   // or lost data. So the node creates a cluster only at this time, and only if no node of an
   // existing cluster has contacted it by then.

@@ -42,7 +42,7 @@ size_t led_groups(const TestCluster& cluster) {
 
 // Runs until node 1 has heard from all founders, then stops the last founder immediately.
 void lose_the_last_founder(TestCluster& cluster) {
-  while (cluster.machines_.at(kFirst)->node->founding().is_pending()) {
+  while (cluster.machines_.at(kFirst)->node->bootstrapper().is_pending()) {
     run_for(cluster, Duration::micros(100));
   }
   cluster.stop(kLast);
@@ -63,15 +63,17 @@ TEST(bootstrap, an_initial_member_that_stops_midway_is_reported_and_may_return_m
   lose_the_last_founder(cluster);
   cluster.run_until(Duration::seconds(60), [] { return false; });
   EXPECT_EQ(led_groups(cluster), 0u);
-  EXPECT_EQ(cluster.machines_.at(kFirst)->node->founding().awaited(), std::vector<NodeId>{kLast});
+  EXPECT_EQ(cluster.machines_.at(kFirst)->node->bootstrapper().awaited(),
+            std::vector<NodeId>{kLast});
   cluster.stop(kFirst);  // its new groups must not get a leader after a restart either
   cluster.start(kFirst);
   cluster.run_until(Duration::seconds(5), [] { return false; });
   EXPECT_EQ(led_groups(cluster), 0u);
-  EXPECT_EQ(cluster.machines_.at(kFirst)->node->founding().awaited(), std::vector<NodeId>{kLast});
+  EXPECT_EQ(cluster.machines_.at(kFirst)->node->bootstrapper().awaited(),
+            std::vector<NodeId>{kLast});
   cluster.start(kLast);
   EXPECT_TRUE(cluster.settles(Duration::seconds(10))) << cluster.unfinished();
-  EXPECT_EQ(cluster.machines_.at(kFirst)->node->founding().awaited(), std::vector<NodeId>());
+  EXPECT_EQ(cluster.machines_.at(kFirst)->node->bootstrapper().awaited(), std::vector<NodeId>());
 }
 
 // The other founders have already created their groups, so they cannot change the number of groups.
@@ -128,7 +130,7 @@ class FoundingAlone : public OnePart, public Bootstrapper::ReplicaHost {
   void SetUp() override {
     options_.initial.push_back({NodeId(2), "", "", ""});
     ASSERT_TRUE(storage_.open_identity().ok());
-    ASSERT_TRUE(founding_.begin(false, context_.now).ok());
+    ASSERT_TRUE(bootstrapper_.begin(false, context_.now).ok());
   }
   [[nodiscard]] bool has_replicas() const override { return !done_.empty(); }
   void destroy_all() override {}
@@ -137,20 +139,20 @@ class FoundingAlone : public OnePart, public Bootstrapper::ReplicaHost {
 
   std::string done_;
   Storage storage_{own_disk_, context_};
-  Bootstrapper founding_{options_, storage_, *this, [this] { done_ += "resized "; }};
+  Bootstrapper bootstrapper_{options_, storage_, *this, [this] { done_ += "resized "; }};
 };
 
 TEST_F(FoundingAlone, replicas_start_once_all_initial_members_have_persisted_them) {
-  founding_.on_stage(NodeId(2), founding_.stage());
+  bootstrapper_.on_stage(NodeId(2), bootstrapper_.stage());
   EXPECT_EQ(done_, "found ");
   ASSERT_TRUE(storage_.establish().ok());
-  EXPECT_TRUE(founding_.awaits_founders());
-  founding_.on_stage(NodeId(2), founding_.stage());
-  EXPECT_FALSE(founding_.awaits_founders());
+  EXPECT_TRUE(bootstrapper_.awaits_founders());
+  bootstrapper_.on_stage(NodeId(2), bootstrapper_.stage());
+  EXPECT_FALSE(bootstrapper_.awaits_founders());
 }
 
 TEST_F(FoundingAlone, an_empty_node_in_an_established_cluster_does_not_bootstrap) {
-  founding_.on_stage(NodeId(9), "\x01\x05\x05");  // stage "lived", 5 partitions, 5 groups
+  bootstrapper_.on_stage(NodeId(9), "\x01\x05\x05");  // stage "lived", 5 partitions, 5 groups
   EXPECT_EQ(done_, "resized join ");
   EXPECT_EQ(storage_.identity().groups, 5u);
 }

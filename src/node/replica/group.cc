@@ -152,8 +152,8 @@ bool Group::counts_timeout(const TimedOutRequest& request) const {
 void Group::heartbeat(WaitingRead beat) {
   ASSERT(leads());
   // The heartbeat counts even if it times out behind a long command, because its client is alive.
-  expiry_.hear(beat, context_.clock.now());
-  if (expiry_.must_beats_wait()) {
+  expiry_.record_heartbeat(beat, context_.clock.now());
+  if (expiry_.must_heartbeats_wait()) {
     return expiry_.keep(std::move(beat));
   }
   query(std::move(beat), {});
@@ -217,7 +217,7 @@ void Group::on_link(NodeId peer, bool up, Instant now) {
 
 void Group::abandon() {
   writes_.proposals().abandon();
-  expiry_.refuse_beats();
+  expiry_.refuse_heartbeats();
   for (WaitingRead& read : queries_.take_all()) {
     read.done(Status(Code::kUnavailable, "the replica was shut down"), {}, state_.origin());
   }
@@ -242,8 +242,8 @@ void Group::tick(Instant now) {
   }
   go_on();  // a cache lease may have expired
   gate_->tick(now);
-  if (!expiry_.beats().empty() && expiry_.beats().front().deadline <= now) {
-    expiry_.refuse_beats();
+  if (!expiry_.heartbeats().empty() && expiry_.heartbeats().front().deadline <= now) {
+    expiry_.refuse_heartbeats();
   }
   expiry_.leases().listen(now);
   if (leads() && expiry_.is_due(now)) {
@@ -335,7 +335,7 @@ void Group::handle(raft::Ready& ready, Instant now) {
       expiry_.leases().begin(now);
     } else {
       expiry_.leases().end();
-      expiry_.refuse_beats();
+      expiry_.refuse_heartbeats();
     }
   }
   if (ready.role_changed || ready.config_changed) {
@@ -360,7 +360,7 @@ void Group::learn_completion_mark(Instant now) {
 
 bool Group::wants_settle(Instant now) const {
   return applied() < log_.commit() || writes_.is_round_over() || queries_.has_granted() ||
-         !expiry_.beats().empty() || raft().has_ready() ||
+         !expiry_.heartbeats().empty() || raft().has_ready() ||
          (leads() && writes_.speculation() == nullptr && expiry_.wants_check(now));
 }
 
@@ -372,8 +372,8 @@ bool Group::apply_committed(Instant now) {
   const bool has_reads = queries_.serve_granted();
   // Process the waiting client heartbeats first, so that the next expiry command does not expire
   // the leases that they renew.
-  if (!expiry_.beats().empty() && !expiry_.must_beats_wait() && leads()) {
-    for (WaitingRead& beat : expiry_.take_beats()) {
+  if (!expiry_.heartbeats().empty() && !expiry_.must_heartbeats_wait() && leads()) {
+    for (WaitingRead& beat : expiry_.take_heartbeats()) {
       heartbeat(std::move(beat));
     }
   }
@@ -728,7 +728,7 @@ void Group::compare_state() {
   switch (state_check_.judge(machine().digest())) {
     case StateCheck::Verdict::kEqual: break;
     case StateCheck::Verdict::kOtherHistory: owner_.on_diverged(*this); break;
-    case StateCheck::Verdict::kMismatch: ++context_.counters.states_unequal; break;
+    case StateCheck::Verdict::kMismatch: ++context_.counters.checksum_mismatches; break;
   }
 }
 

@@ -274,7 +274,7 @@ class Group final : public Tickable, private GroupTurn, private SnapshotInstalle
   void stop_work() override;
   void on_restored(const raft::SnapshotMeta& meta, Stamp stamp, const Status& restored) override;
   [[nodiscard]] size_t pending() const {
-    return writes_.pending() + queries_.pending() + expiry_.beats().size();
+    return writes_.pending() + queries_.pending() + expiry_.heartbeats().size();
   }
 
   Context& context_;

@@ -61,13 +61,13 @@ void Replicas::create(std::span<const GroupId> wanted) {
   // log. So each new replica is first marked on disk as "suspect", which bars it from voting until
   // a leader has brought it up to date. If the mark cannot be stored, or the cluster is still
   // bootstrapping, nothing is created and the caller retries.
-  if (parts_.founding.is_pending() || !parts_.storage.set_suspects(missing, true).ok()) {
+  if (deps_.bootstrapper.is_pending() || !deps_.storage.set_suspects(missing, true).ok()) {
     return;
   }
   for (const GroupId id : missing) {
     raft::RestoredState empty;
     empty.tail_suspect = true;
-    parts_.turns.mark_dirty(add(id, {std::move(empty), new_machine(id), Stamp()}));
+    deps_.turns.mark_dirty(add(id, {std::move(empty), new_machine(id), Stamp()}));
   }
 }
 
@@ -82,54 +82,53 @@ void Replicas::destroy(GroupId id) {
   std::vector<WaitingRead> reads = gone->queries().take_all_to_forward();
   gone->abandon();
   gone->cache_gate().close(context_.now);
-  parts_.turns.forget(*gone);
+  deps_.turns.forget(*gone);
   ASSERT(!gone->gets_ticks(), "Ticks must not keep a pointer to a destroyed group");
   slot.group.reset();
   leaderless_.erase(id);
   halted_.erase(id);
   replaying_.erase(id);
-  parts_.host.on_destroyed(id, std::move(reads));
-  parts_.storage.wal().remove_group(id);
-  parts_.storage.retention().forget(id);
-  parts_.storage.snapshots().remove_group(id);
+  deps_.host.on_destroyed(id, std::move(reads));
+  deps_.storage.wal().remove_group(id);
+  deps_.storage.retention().forget(id);
+  deps_.storage.snapshots().remove_group(id);
   // The identity file may mark this replica as suspect (barred from voting). That mark must stay
   // until the removal is durable, because a crash before then would bring the replica back. So
   // trust_recovered() clears the mark only after this flush. Clearing it late does no harm.
-  parts_.storage.wal().flush(lifetime_.guard([this, id, birth = slot.birth](const Status& status) {
+  deps_.storage.wal().flush(lifetime_.guard([this, id, birth = slot.birth](const Status& status) {
     if (status.ok()) {
       gone_.emplace_back(id, birth);
     }
   }));
-  parts_.turns.schedule();
+  deps_.turns.schedule();
 }
 
 Group& Replicas::add(GroupId id, ReplicaState state) {
   ReplicaSlot& slot = slots_[id.value()];
   ASSERT(slot.group == nullptr, "this node already has a replica of the group");
   slot.birth = ++births_;
-  slot.group = parts_.host.make_group(id, slot.birth, raft_options(id), std::move(state));
-  for (const NodeId peer : parts_.peers.all()) {
-    if (!parts_.peers.is_linked(peer)) {
+  slot.group = deps_.host.make_group(id, slot.birth, raft_options(id), std::move(state));
+  for (const NodeId peer : deps_.peers.all()) {
+    if (!deps_.peers.is_linked(peer)) {
       slot.group->on_link(peer, false, context_.now);
     }
   }
   retime(*slot.group);
   leaderless_[id] = Instant();
   replaying_[id] = slot.group->raft().last_index();
-  parts_.ticks.activate(*slot.group);
+  deps_.ticks.activate(*slot.group);
   return *slot.group;
 }
 
 raft::Options Replicas::raft_options(GroupId id) const {
   raft::Options result = context_.options.raft;
   result.id = context_.options.id;
-  result.cached_bytes_max =
-      std::min(result.cached_bytes_max,
-               limits::kEntryCacheBytesMax / (parts_.storage.identity().groups + 1));
+  result.cached_bytes_max = std::min(
+      result.cached_bytes_max, limits::kEntryCacheBytesMax / (deps_.storage.identity().groups + 1));
   // Limit each group's data in flight: all groups share one link, and heartbeats queue behind it.
   result.inflight_bytes_max =
       std::min(result.inflight_bytes_max,
-               std::max(kLinkBytesMax / (parts_.storage.identity().groups + 1), kGroupBytesMin));
+               std::max(kLinkBytesMax / (deps_.storage.identity().groups + 1), kGroupBytesMin));
   result.seed =
       mix64(context_.options.seed ^ (uint64_t{id.value()} << 32) ^ context_.options.id.value());
   // A new or rebuilt replica has no skip file, so it would apply the command.
@@ -155,7 +154,7 @@ void Replicas::destroy_all() {
 
 bool Replicas::join() {
   create(GroupId(0));
-  parts_.turns.schedule();
+  deps_.turns.schedule();
   return find(GroupId(0)) != nullptr;
 }
 
@@ -166,7 +165,7 @@ void Replicas::found(bool is_late) {
   // The meta group's Bootstrap command computes the same placement from the same input, so the
   // replicas start out where the cluster map wants them.
   meta::PlacementRules rules;
-  rules.seed = parts_.storage.identity().cluster_id;
+  rules.seed = deps_.storage.identity().cluster_id;
   rules.replication = context_.options.replication_factor;
   for (const Peer& peer : context_.options.initial) {
     rules.nodes.push_back({peer.id});
@@ -177,14 +176,14 @@ void Replicas::found(bool is_late) {
       meta::place_meta(rules, meta::Settings().meta_voters_max, {});
   found_group(GroupId(0), meta_voters, meta_voters.front());
   const meta::Placement placement =
-      meta::place(rules, meta::Placement(parts_.storage.identity().groups));
+      meta::place(rules, meta::Placement(deps_.storage.identity().groups));
   const std::vector<NodeId> leaders = meta::spread_leaders(rules, placement, {});
-  for (uint32_t g = 1; g <= parts_.storage.identity().groups; ++g) {
+  for (uint32_t g = 1; g <= deps_.storage.identity().groups; ++g) {
     found_group(GroupId(g), placement[g - 1], leaders[g - 1]);
   }
   if (is_late) {
     for (const GroupId id : ids()) {
-      parts_.host.on_founded_late(id);
+      deps_.host.on_bootstrapped_late(id);
     }
   }
 }
@@ -204,18 +203,18 @@ void Replicas::found_group(GroupId id, const std::vector<NodeId>& voters, NodeId
   const wal::State state{Term(1), NodeId(), Index(1)};
   const wal::Record record{first.index, first.term, static_cast<uint8_t>(first.kind), first.at,
                            first.payload};
-  parts_.storage.wal().append(id, &state, {&record, 1});
+  deps_.storage.wal().append(id, &state, {&record, 1});
   raft::RestoredState restored;
   restored.hard_state = {Term(1), NodeId(), Index(1)};
   restored.last = Index(1);
   restored.terms = {{Index(1), Term(1)}};
   restored.configs = {first};
-  restored.newborn = true;
+  restored.is_newly_created = true;
   if (leader != context_.options.id) {
-    restored.greatest_priority = context_.options.raft.priority + kHeadStart;
+    restored.highest_priority = context_.options.raft.priority + kHeadStart;
   }
   Group& group = add(id, {std::move(restored), new_machine(id), Stamp()});
-  parts_.turns.mark_dirty(group);
+  deps_.turns.mark_dirty(group);
 }
 
 // ---- suspects and replacements ------------------------------------------------------------------
@@ -233,14 +232,14 @@ void Replicas::trust_recovered() {
     }
   }
   std::vector<std::pair<GroupId, uint64_t>> recovered;
-  for (const GroupId id : parts_.storage.identity().suspects) {
+  for (const GroupId id : deps_.storage.identity().suspects) {
     const Group* const here = find(id);
     if (here != nullptr && !here->raft().suspect() && !here->raft().has_holes()) {
       recovered.emplace_back(id, slots_[id.value()].birth);
       clean.push_back(id);
     }
   }
-  if (!parts_.storage.set_suspects(clean, false).ok()) {
+  if (!deps_.storage.set_suspects(clean, false).ok()) {
     return;  // retried in the next heartbeat interval
   }
   gone_.clear();
@@ -248,11 +247,11 @@ void Replicas::trust_recovered() {
     return;
   }
   for (const auto& [id, birth] : recovered) {
-    parts_.storage.wal().trust(id);
+    deps_.storage.wal().trust(id);
   }
   // Wait for this flush before the replicas tell their leaders that they can vote again. Until the
   // flush is complete, a restart would still find them marked as suspect (barred from voting).
-  parts_.storage.wal().flush(
+  deps_.storage.wal().flush(
       [this, recovered = std::move(recovered), alive = lifetime_.observe()](const Status& status) {
         for (const auto& [id, birth] : recovered) {
           if (alive && status.ok() && find(id) != nullptr && slots_[id.value()].birth == birth) {
@@ -269,7 +268,7 @@ void Replicas::trust_recovered() {
 void Replicas::on_diverged(Group& group) {
   if (std::find(diverged_.begin(), diverged_.end(), group.id()) == diverged_.end()) {
     diverged_.push_back(group.id());
-    parts_.turns.schedule();
+    deps_.turns.schedule();
   }
 }
 
@@ -287,7 +286,7 @@ void Replicas::replace_diverged() {
     destroy(id);
     create(id);
     if (farewell.has_value()) {
-      parts_.outboxes.send(id, *farewell);
+      deps_.outboxes.send(id, *farewell);
     }
   }
 }
@@ -374,8 +373,8 @@ void Replicas::send_state_marks() {
       }
     }
     if (next.learner || others > voters / 2) {
-      parts_.outboxes.ordered().add(next.node, slot.group->id(), rpc::ItemKind::kState,
-                                    encode(*mark), {});
+      deps_.outboxes.ordered().add(next.node, slot.group->id(), rpc::ItemKind::kState,
+                                   encode(*mark), {});
     } else {
       slot.group->repeat_state_mark();
     }
@@ -386,7 +385,7 @@ void Replicas::send_state_marks() {
 
 void Replicas::on_raft_message(NodeId from, GroupId id, const Buffer& bytes) {
   Group* const here = find(id);
-  if (here == nullptr || parts_.founding.awaits_founders()) {
+  if (here == nullptr || deps_.bootstrapper.awaits_founders()) {
     return;  // placement has not created the replica yet, or has removed it
   }
   // Fast path: the two most frequent messages are decoded without building a raft::Message.
@@ -421,11 +420,11 @@ void Replicas::on_group_changed(Group& group) {
     }
   }
   retime(group);
-  parts_.host.on_role_changed(group.id());
+  deps_.host.on_role_changed(group.id());
   if (group.raft().leader().none()) {
     leaderless_.try_emplace(group.id(), context_.now);
   } else {
-    parts_.founding.note_life();
+    deps_.bootstrapper.note_election();
     leaderless_.erase(group.id());
   }
 }
@@ -447,7 +446,7 @@ void Replicas::on_peer_changed(NodeId peer) {
 }
 
 void Replicas::retime(Group& group) {
-  group.log().raft().set_timing(parts_.peers.timing_of(group.raft().config(), group.leads()));
+  group.log().raft().set_timing(deps_.peers.timing_of(group.raft().config(), group.leads()));
 }
 
 // Prefers the follower with the longest log, because it can take over the leadership soonest.
@@ -481,22 +480,22 @@ void Replicas::give_up_leadership() {
 // - It reaches more nodes. A node cannot serve a group whose leader it does not reach.
 // Both comparisons are relative: if all disks are slow, or a node is down for all, no leader moves.
 void Replicas::yield_to_better_leaders() {
-  const NodeReport own = parts_.peers.report_of(context_.options.id);
+  const NodeReport own = deps_.peers.report_of(context_.options.id);
   const auto is_faster = [&](NodeId peer) {
-    const NodeReport other = parts_.peers.report_of(peer);
+    const NodeReport other = deps_.peers.report_of(peer);
     return own.is_slower_than(other, kSlowDiskFactor) && !other.is_behind &&
-           !other.reaches_fewer_than(own) && parts_.peers.is_alive(peer);
+           !other.reaches_fewer_than(own) && deps_.peers.is_alive(peer);
   };
   const auto is_better = [&](NodeId peer) {
-    const NodeReport other = parts_.peers.report_of(peer);
+    const NodeReport other = deps_.peers.report_of(peer);
     return is_faster(peer) ||
-           (own.reaches_fewer_than(other) && other.can_succeed(own) && parts_.peers.is_alive(peer));
+           (own.reaches_fewer_than(other) && other.can_succeed(own) && deps_.peers.is_alive(peer));
   };
-  if (std::ranges::none_of(parts_.peers.all(), is_better)) {
+  if (std::ranges::none_of(deps_.peers.all(), is_better)) {
     yield_at_ = Instant::never();
     return;
   }
-  const bool is_slow = std::ranges::any_of(parts_.peers.all(), is_faster);
+  const bool is_slow = std::ranges::any_of(deps_.peers.all(), is_faster);
   yield_at_ = std::min(yield_at_, context_.now + (is_slow ? kSlowDiskLasts : kBrokenLinkLasts));
   if (context_.now < yield_at_) {
     return;
@@ -662,9 +661,9 @@ std::vector<GroupId> accept_losses(std::span<wal::RecoveredGroup> groups, Storag
       for (Index index = hole.first; index <= hole.last; ++index) {
         wal::Record empty{.index = index, .term = term_at(log, index), .at = {}, .payload = {}};
         if (index == Index(1)) {  // entry 1 must name the members
-          const raft::ConfigChange founding{{{raft::ChangeKind::kAddVoter, options.id}}};
+          const raft::ConfigChange bootstrapper{{{raft::ChangeKind::kAddVoter, options.id}}};
           empty.kind = static_cast<uint8_t>(raft::EntryKind::kConfig);
-          empty.payload = Buffer::adopt(raft::encode(founding));
+          empty.payload = Buffer::adopt(raft::encode(bootstrapper));
           log.marked.insert(log.marked.begin(), empty);
         }
         wal.append(log.group, nullptr, {&empty, 1});
@@ -715,7 +714,7 @@ class ReplicaLoader {
         options_(parts.context.options),
         storage_(parts.storage),
         replicas_(parts.replicas),
-        founding_(parts.founding),
+        bootstrapper_(parts.bootstrapper),
         turns_(parts.turns) {}
 
   [[nodiscard]] Status load_groups(std::vector<wal::RecoveredGroup> recovered);
@@ -730,7 +729,7 @@ class ReplicaLoader {
   const Options& options_;
   Storage& storage_;
   Replicas& replicas_;
-  Bootstrapper& founding_;
+  Bootstrapper& bootstrapper_;
   TurnScheduler& turns_;
   uint64_t snapshot_bytes_ = 0;  // the total size of all groups' snapshots, for progress reports
   uint64_t restored_bytes_ = 0;
@@ -746,7 +745,7 @@ Status ReplicaLoader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
   for (const wal::RecoveredGroup& log : recovered) {
     // Every group starts in term 1, so a higher term proves that the cluster is not new.
     if (log.state.term > Term(1)) {
-      founding_.note_life();
+      bootstrapper_.note_election();
     }
     const auto found = snapshots.find(log.group);
     RETURN_IF_ERROR(load_group(log, found == snapshots.end() ? nullptr : &found->second));
@@ -764,8 +763,9 @@ Status ReplicaLoader::load_groups(std::vector<wal::RecoveredGroup> recovered) {
     storage_.note("group " + std::to_string(group.value()) + " has a snapshot but no log");
     RETURN_IF_ERROR(load_group(log, &info));
   }
-  // Raft may have found that a replica lacks entries (see raft::mended()). Such a replica is
-  // "suspect" and must not vote. Record that in the identity file, so that it survives a restart.
+  // Raft may have found that a replica lacks entries (see raft::made_consistent()). Such a replica
+  // is "suspect" and must not vote. Record that in the identity file, so that it survives a
+  // restart.
   std::vector<GroupId> suspects;
   std::string stuck;
   for (const GroupId id : replicas_.ids()) {
@@ -955,7 +955,7 @@ Status recover(const Environment& world, const RecoveryDependencies& parts) {
   }
   RETURN_IF_ERROR(ReplicaLoader(world.disk, parts).load_groups(std::move(opened->groups)));
   if (!storage.identity().established) {
-    return parts.founding.begin(opened->groups_unknown, parts.context.clock.now());
+    return parts.bootstrapper.begin(opened->groups_unknown, parts.context.clock.now());
   }
   // The identity file may list a replica as suspect (barred from voting) although the replica no
   // longer exists. Normally the process crashed between removing the replica and updating the list,

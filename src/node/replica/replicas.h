@@ -41,7 +41,7 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
     virtual void on_destroyed(GroupId id, std::vector<WaitingRead> reads) = 0;
     // Called while a new cluster is bootstrapped, if this node had to wait for the other initial
     // nodes and has only now created its replica of the group.
-    virtual void on_founded_late(GroupId id) = 0;
+    virtual void on_bootstrapped_late(GroupId id) = 0;
 
    protected:
     ~Delegate() = default;
@@ -50,14 +50,14 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
     Delegate& host;
     const state::Registry& registry;
     Storage& storage;
-    Bootstrapper& founding;
+    Bootstrapper& bootstrapper;
     const Peers& peers;
     PeerOutboxes& outboxes;
     TurnScheduler& turns;
     Ticker& ticks;
   };
 
-  Replicas(Context& context, const Dependencies& parts) : context_(context), parts_(parts) {}
+  Replicas(Context& context, const Dependencies& deps) : context_(context), deps_(deps) {}
   Replicas(const Replicas&) = delete;
   Replicas& operator=(const Replicas&) = delete;
 
@@ -76,7 +76,7 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
   void make_room(size_t last) { slots_.resize(std::max(slots_.size(), last + 1)); }
   Group& add(GroupId id, ReplicaState state);
   [[nodiscard]] std::unique_ptr<state::GroupMachine> new_machine(GroupId id) const {
-    return std::make_unique<state::GroupMachine>(parts_.registry, id);
+    return std::make_unique<state::GroupMachine>(deps_.registry, id);
   }
   // Records that the removal of this group's replica is durable. If the node's identity file bars
   // the replica from voting because it may have lost data, trust_recovered() can now lift that bar.
@@ -180,7 +180,7 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
   [[nodiscard]] raft::Options raft_options(GroupId id) const;
 
   Context& context_;
-  const Dependencies parts_;
+  const Dependencies deps_;
   std::vector<ReplicaSlot> slots_;  // by group number
   uint64_t births_ = 0;
   // Replicas whose removal is durable, each as its group and its unique number (`birth`).
@@ -216,7 +216,7 @@ struct RecoveryDependencies {
   Context& context;
   Storage& storage;
   Replicas& replicas;
-  Bootstrapper& founding;
+  Bootstrapper& bootstrapper;
   TurnScheduler& turns;
   Ticker& ticks;
 };

@@ -41,14 +41,14 @@ void TurnScheduler::schedule() {
     is_scheduled_ = true;
     context_.timer.defer(lifetime_.guard([this] {
       is_scheduled_ = false;
-      parts_.owner.turn();
+      deps_.owner.turn();
     }));
   }
 }
 
 void TurnScheduler::mark_dirty(Group& group) {
   if (!group.gets_ticks()) {
-    parts_.ticks.activate(group);
+    deps_.ticks.activate(group);
   }
   if (!group.dirty) {
     group.dirty = true;
@@ -58,7 +58,7 @@ void TurnScheduler::mark_dirty(Group& group) {
 }
 
 void TurnScheduler::note_restored(Group& group) {
-  parts_.listeners.note_applied(group.id());
+  deps_.listeners.note_applied(group.id());
   mark_dirty(group);
 }
 
@@ -66,7 +66,7 @@ void TurnScheduler::note_restored(Group& group) {
 // these lists instead of being erased.
 void TurnScheduler::forget(Group& group) {
   std::erase(dirty_, &group);
-  parts_.ticks.deactivate(group);
+  deps_.ticks.deactivate(group);
   std::erase(held_, &group);
   for (std::vector<Group*>* const list : {&turning_, &settling_, &again_}) {
     std::replace(list->begin(), list->end(), &group, static_cast<Group*>(nullptr));
@@ -80,7 +80,7 @@ void TurnScheduler::advance(bool crowded) {
   ASSERT(turning_.empty() && settling_.empty() && again_.empty(), "turns must not nest");
   crowded_ = crowded;
   turning_.swap(dirty_);
-  for (size_t begin = 0; begin < turning_.size() && parts_.failure.ok();) {
+  for (size_t begin = 0; begin < turning_.size() && deps_.failure.ok();) {
     const size_t end =
         crowded ? std::min(begin + context_.options.block, turning_.size()) : turning_.size();
     work(begin, end);
@@ -95,7 +95,7 @@ void TurnScheduler::advance(bool crowded) {
 }
 
 void TurnScheduler::work(size_t begin, size_t end) {
-  for (size_t i = begin; i < end && parts_.failure.ok(); ++i) {
+  for (size_t i = begin; i < end && deps_.failure.ok(); ++i) {
     prefetch_for_work(turning_.size(), i, [this](size_t n) { return turning_[n]; });
     Group* const group = turning_[i];
     if (group == nullptr) {
@@ -116,7 +116,7 @@ void TurnScheduler::work(size_t begin, size_t end) {
         group->fetch_ahead(Group::kFetchToApply);
       }
     } else {
-      parts_.ticks.await(*group);
+      deps_.ticks.await(*group);
     }
   }
 }
@@ -124,12 +124,12 @@ void TurnScheduler::work(size_t begin, size_t end) {
 void TurnScheduler::apply_committed() {
   // Send messages and start the WAL flush first, because other nodes are waiting for them. Only
   // local callers wait for entries to be applied.
-  const bool awaited = !crowded_ && parts_.owner.send_and_flush();
+  const bool awaited = !crowded_ && deps_.owner.send_and_flush();
   // No client waits for a follower to apply. So only a few follower replicas apply in one iteration
   // of the event loop, and the loop polls the sockets and the disk in between. `followed` counts
   // how many more followers may apply in this iteration.
   size_t followed = crowded_ ? settling_.size() : 1 + settling_.size() / kTurnsToFollow;
-  for (size_t i = 0; i < settling_.size() && parts_.failure.ok(); ++i) {
+  for (size_t i = 0; i < settling_.size() && deps_.failure.ok(); ++i) {
     Group* const group = settling_[i];
     prefetch_for_apply(settling_, i);
     if (group == nullptr) {
@@ -146,10 +146,10 @@ void TurnScheduler::apply_committed() {
     if (group->apply_committed(context_.now)) {
       mark_dirty(*group);
     } else if (settling_[i] != nullptr) {
-      parts_.ticks.await(*group);
+      deps_.ticks.await(*group);
     }
     if (settling_[i] != nullptr && group->applied() != applied) {
-      parts_.listeners.note_applied(group->id());
+      deps_.listeners.note_applied(group->id());
     }
   }
   if (followed == 0 && !settling_.empty()) {
@@ -163,7 +163,7 @@ void TurnScheduler::apply_committed() {
 // while the groups are still in the CPU caches.
 void TurnScheduler::go_on() {
   again_.swap(dirty_);
-  for (size_t i = 0; i < again_.size() && parts_.failure.ok(); ++i) {
+  for (size_t i = 0; i < again_.size() && deps_.failure.ok(); ++i) {
     Group* const group = again_[i];
     if (group == nullptr) {
       continue;
@@ -175,7 +175,7 @@ void TurnScheduler::go_on() {
       if (group->wants_settle(context_.now)) {
         mark_dirty(*group);
       } else {
-        parts_.ticks.await(*group);
+        deps_.ticks.await(*group);
       }
     }
   }
@@ -183,7 +183,7 @@ void TurnScheduler::go_on() {
 }
 
 bool TurnScheduler::hold(Group& group) {
-  if (crowded_ || (!parts_.flushes.is_worth_waiting_for(context_.now) && !rounds_.holds())) {
+  if (crowded_ || (!deps_.flushes.is_worth_waiting_for(context_.now) && !rounds_.holds())) {
     return false;
   }
   if (!std::exchange(group.waits, true)) {
@@ -197,7 +197,7 @@ void TurnScheduler::release_held() {
     return;
   }
   const Instant now = context_.clock.now();
-  if (parts_.flushes.is_worth_waiting_for(now)) {
+  if (deps_.flushes.is_worth_waiting_for(now)) {
     return;  // this function is called again after the flush, or with the next heartbeat
   }
   if (!rounds_.will_hold(now)) {

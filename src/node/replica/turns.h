@@ -127,7 +127,7 @@ class TurnScheduler {
     const Status& failure;  // the node's fatal disk error; no group runs once it is set
   };
 
-  TurnScheduler(Context& context, const Dependencies& parts) : context_(context), parts_(parts) {}
+  TurnScheduler(Context& context, const Dependencies& deps) : context_(context), deps_(deps) {}
   ~TurnScheduler();
   TurnScheduler(const TurnScheduler&) = delete;
   TurnScheduler& operator=(const TurnScheduler&) = delete;
@@ -165,7 +165,7 @@ class TurnScheduler {
   void go_on();
 
   Context& context_;
-  const Dependencies parts_;
+  const Dependencies deps_;
   std::vector<Group*> dirty_;  // the groups whose work() the next advance() calls
   // The groups that advance(), apply_committed() and go_on() are iterating over. An element becomes
   // null if its group is destroyed meanwhile.

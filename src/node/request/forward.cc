@@ -515,8 +515,8 @@ void Forwarder::maintain_line(GroupId group, Instant now) {
 
 Duration Forwarder::retry_timeout(GroupId group, const RetryQueue& line) {
   const NodeId leader = routes_.leader_of(group);
-  const bool is_astray = !line.guessed.none() && !leader.none() && leader != line.guessed;
-  if (is_astray) {
+  const bool is_misdirected = !line.guessed.none() && !leader.none() && leader != line.guessed;
+  if (is_misdirected) {
     return kStrayTimeout + routes_.round_trip();
   }
   return probe_timeout(routes_);

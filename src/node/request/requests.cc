@@ -13,23 +13,23 @@
 
 namespace quorate::node {
 
-Requests::Requests(const Environment& world, Context& context, const Dependencies& parts,
+Requests::Requests(const Environment& world, Context& context, const Dependencies& deps,
                    uint64_t incarnation)
     : context_(context),
       registry_(world.registry),
-      replicas_(parts.replicas),
-      peers_(parts.peers),
-      turns_(parts.turns),
-      failure_(parts.failure),
-      founding_(parts.founding),
-      outbox_(parts.outboxes.ordered()),
+      replicas_(deps.replicas),
+      peers_(deps.peers),
+      turns_(deps.turns),
+      failure_(deps.failure),
+      bootstrapper_(deps.bootstrapper),
+      outbox_(deps.outboxes.ordered()),
       calls_(world.clock, world.timer, outbox_),
       forwarder_(*this, context.options.id),
-      repeater_(*this, world.registry, context.counters,
-                {context.options.id,
-                 state::session_of_node(mix64(incarnation) + mix64(context.options.id.value()))}),
+      retrier_(*this, world.registry, context.counters,
+               {context.options.id,
+                state::session_of_node(mix64(incarnation) + mix64(context.options.id.value()))}),
       pacer_(context, *this),
-      notifications_(parts.listeners,
+      notifications_(deps.listeners,
                      [this](NodeId peer, GroupId id) { send_notification(peer, id); }) {
   calls_.set_handler([this](NodeId from, std::string_view request, rpc::Calls::Answer answer) {
     on_call(from, request, std::move(answer));
@@ -125,7 +125,7 @@ void Requests::forward(std::unique_ptr<ForwardedRequest> command) {
   }
   watch_for_timeout(*command);
   if (command->session == state::kOwnSession) {
-    repeater_.start(std::move(command));
+    retrier_.start(std::move(command));
   } else {
     forwarder_.start(std::move(command));
   }
@@ -219,7 +219,7 @@ void Requests::take_back(GroupId id, const state::BatchCommand& command, state::
                              command.level},
                             how.deadline, std::move(done));
   if (is_own) {
-    repeater_.start(std::move(request));
+    retrier_.start(std::move(request));
   } else {
     forwarder_.take_back(std::move(request), how.first);
   }
@@ -277,7 +277,7 @@ state::ReadMode Requests::mode_of(GroupId id, state::ServiceId service,
 
 bool Requests::serve_here(ForwardedRequest& request) {
   Group* const here = replicas_.find(request.group);
-  if (here == nullptr || !failure_.ok() || founding_.awaits_founders()) {
+  if (here == nullptr || !failure_.ok() || bootstrapper_.awaits_founders()) {
     return false;
   }
   // A replica halts if it cannot apply a committed entry or a snapshot. Its state is then stale, so
@@ -306,8 +306,8 @@ bool Requests::serve_here(ForwardedRequest& request) {
     request.mode = mode_of(request.group, request.service, request.mode);
   }
   // A linearizable read on a follower would need a round trip to the leader anyway, so forward it.
-  const bool is_beat = request.kind == ForwardKind::kHeartbeat;
-  if ((is_beat || request.mode.consistency == state::Consistency::kLinearizable) &&
+  const bool is_heartbeat = request.kind == ForwardKind::kHeartbeat;
+  if ((is_heartbeat || request.mode.consistency == state::Consistency::kLinearizable) &&
       !here->leads()) {
     return false;
   }
@@ -324,7 +324,7 @@ bool Requests::serve_here(ForwardedRequest& request) {
   if (request.kind == ForwardKind::kFetch) {
     read.keeper = request.asked_by.none() ? context_.options.id : request.asked_by;
   }
-  if (is_beat) {
+  if (is_heartbeat) {
     here->heartbeat(std::move(read));
   } else {
     here->query(std::move(read), request.mode);
@@ -376,7 +376,7 @@ std::vector<NodeId> Requests::holders_of(GroupId id) {
       holders.push_back(node);
     }
   }
-  if (holders.empty() && !founding_.is_pending()) {
+  if (holders.empty() && !bootstrapper_.is_pending()) {
     return peers_.all();
   }
   return holders;
@@ -445,10 +445,10 @@ void Requests::ask(NodeId peer, std::string_view question, Duration timeout, Tol
 void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer answer) {
   if (const std::optional<std::string_view> question = decode_question(bytes)) {
     Status status;
-    if (!answerer_) {
+    if (!query_handler_) {
       status = Status(Code::kUnavailable, "this node has no handler for the request");
     }
-    const std::string told = answerer_ ? answerer_(*question) : "";
+    const std::string told = query_handler_ ? query_handler_(*question) : "";
     answer(encode_answer({status, {}, {}, told}));
     return;
   }

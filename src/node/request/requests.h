@@ -104,14 +104,14 @@ class Requests final : public RequestRouter, private ForwardRoutes, private Pace
     Replicas& replicas;
     Peers& peers;
     TurnScheduler& turns;
-    const Bootstrapper& founding;
+    const Bootstrapper& bootstrapper;
     const Status& failure;  // the node's fatal disk error; no replica serves once it is set
     // These two references are only passed on, to rpc::Calls and ApplyNotifier.
     PeerOutboxes& outboxes;
     ApplyListeners& listeners;
   };
 
-  Requests(const Environment& world, Context& context, const Dependencies& parts,
+  Requests(const Environment& world, Context& context, const Dependencies& deps,
            uint64_t incarnation);
 
   // ---- from the clients of this node; see state::Proposer -------------------------------------
@@ -149,12 +149,12 @@ class Requests final : public RequestRouter, private ForwardRoutes, private Pace
 
   // ---- questions about a node -------------------------------------------------------------------
   // Sends a request that is addressed to a peer node, not to a Raft group. The peer passes the
-  // bytes to the handler from set_answerer(). `done` is called once and asynchronously, with
+  // bytes to the handler from set_query_handler(). `done` is called once and asynchronously, with
   // kUnavailable if the peer has no handler.
   using Told = UniqueFunction<void(const Status&, std::string_view answer)>;
   void ask(NodeId peer, std::string_view question, Duration timeout, Told done);
-  void set_answerer(UniqueFunction<std::string(std::string_view question)> answerer) {
-    answerer_ = std::move(answerer);
+  void set_query_handler(UniqueFunction<std::string(std::string_view question)> query_handler) {
+    query_handler_ = std::move(query_handler);
   }
 
   // ---- for the node -----------------------------------------------------------------------------
@@ -166,19 +166,19 @@ class Requests final : public RequestRouter, private ForwardRoutes, private Pace
   void on_link(NodeId peer, bool up);
   void leader_changed() {
     forwarder_.leader_changed();
-    repeater_.leader_changed();
+    retrier_.leader_changed();
   }
   void tick() {
     forwarder_.tick(context_.now);
-    repeater_.tick(context_.now);
+    retrier_.tick(context_.now);
   }
   // Fails the requests that wait for a leader.
   void refuse_waiting(const Status& status) {
     forwarder_.refuse_all(status);
-    repeater_.refuse_waiting(status);
+    retrier_.refuse_waiting(status);
   }
   // True if no request is waiting, so that tick() has nothing to do.
-  [[nodiscard]] bool is_idle() const { return forwarder_.parked() == 0 && repeater_.is_idle(); }
+  [[nodiscard]] bool is_idle() const { return forwarder_.parked() == 0 && retrier_.is_idle(); }
 
  private:
   // The implementation of ForwardRoutes.
@@ -225,17 +225,17 @@ class Requests final : public RequestRouter, private ForwardRoutes, private Pace
   Peers& peers_;
   TurnScheduler& turns_;
   const Status& failure_;
-  const Bootstrapper& founding_;
+  const Bootstrapper& bootstrapper_;
   rpc::Outbox& outbox_;
   ResponseWindows windows_{ResponseWindows::kNodeBytes};
   rpc::Calls calls_;
   Forwarder forwarder_;
-  Retrier repeater_;
+  Retrier retrier_;
   Pacer pacer_;
   ApplyNotifier notifications_;
   Instant serves_clients_until_ = Instant::never();
   UniqueFunction<std::vector<NodeId>(GroupId)> routes_;
-  UniqueFunction<std::string(std::string_view)> answerer_;
+  UniqueFunction<std::string(std::string_view)> query_handler_;
 };
 
 }  // namespace quorate::node

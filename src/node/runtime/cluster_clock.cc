@@ -62,7 +62,7 @@ void ClusterClock::on_reading(NodeId peer, std::string_view bytes, Instant now) 
   if (!is_relied_on_ && time > Stamp()) {
     const Duration off = time - wall_at(now);
     if (settled_ ? off > kAgreed : is_far(off)) {
-      steady_.leap(off);
+      steady_.jump_by(off);
     }
     settled_ = true;
   }
@@ -76,7 +76,7 @@ void ClusterClock::on_reading(NodeId peer, std::string_view bytes, Instant now) 
 void ClusterClock::decide() {
   settled_ = true;
   if (const Duration off = correction(); off != Duration()) {
-    steady_.leap(behind() + off);
+    steady_.jump_by(behind() + off);
   }
 }
 

@@ -72,7 +72,7 @@ class ClusterClock final : public env::Clock {
   // before wall().
   void go_on(Duration kept) {
     settled_ = true;
-    steady_.leap(kept - steady_.offset());
+    steady_.jump_by(kept - steady_.offset());
   }
 
   // Appends three values to a heartbeat: this machine's system clock, the cluster time (0 if there

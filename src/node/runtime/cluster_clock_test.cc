@@ -34,7 +34,7 @@ class SkewedMachine final : public env::Clock {
 struct Member {
   explicit Member(Duration off) : machine(off), clock(machine) {}
 
-  void hear(NodeId from, const Member& peer) {
+  void record_heartbeat(NodeId from, const Member& peer) {
     std::string reading;
     peer.clock.write_reading(reading);
     clock.on_reading(from, reading, machine.now());
@@ -56,7 +56,7 @@ TEST(cluster_clock, a_starting_node_adopts_the_cluster_time_of_a_peer) {
     leader.clock.establish();
     Member late{off};
     EXPECT_TRUE(about(late.wrong(), off));
-    late.hear(NodeId(1), leader);
+    late.record_heartbeat(NodeId(1), leader);
     EXPECT_TRUE(about(late.wrong(), Duration()));
     late.clock.establish();
     EXPECT_TRUE(about(late.wrong(), Duration()));
@@ -68,8 +68,8 @@ TEST(cluster_clock, one_wrong_clock_is_outvoted_if_no_node_has_a_cluster_time_ye
     Member wrong{off};
     Member second{Duration::millis(20)};
     Member third{Duration()};
-    wrong.hear(NodeId(2), second);
-    wrong.hear(NodeId(3), third);
+    wrong.record_heartbeat(NodeId(2), second);
+    wrong.record_heartbeat(NodeId(3), third);
     wrong.clock.establish();
     EXPECT_LE(wrong.wrong(), Duration::millis(21));
     EXPECT_GE(wrong.wrong(), Duration::millis(-1));
@@ -86,8 +86,8 @@ TEST(cluster_clock, nodes_stay_close_together_while_they_slew_towards_the_median
     late.clock.go_on(*late.clock.kept() - off);
     for (int beat = 0; beat < 200; ++beat) {
       SkewedMachine::passed = SkewedMachine::passed + Duration::millis(100);
-      early.hear(NodeId(2), late);
-      late.hear(NodeId(1), early);
+      early.record_heartbeat(NodeId(2), late);
+      late.record_heartbeat(NodeId(1), early);
     }
     const Duration apart = early.wrong() - late.wrong();
     EXPECT_LT(std::max(apart, Duration() - apart), Duration::millis(60));
@@ -100,9 +100,9 @@ TEST(cluster_clock, an_established_cluster_time_never_jumps) {
   leader.clock.establish();
   Member other{kHour};
   other.clock.establish();
-  leader.hear(NodeId(2), other);
+  leader.record_heartbeat(NodeId(2), other);
   EXPECT_TRUE(about(leader.wrong(), Duration()));
-  other.hear(NodeId(1), leader);
+  other.record_heartbeat(NodeId(1), leader);
   EXPECT_TRUE(about(other.wrong(), kHour));
   // With two clocks, the earlier one wins. The other node slews toward it by 1 s every 8 s.
   for (int second = 0; second < 80; ++second) {
@@ -118,8 +118,8 @@ TEST(cluster_clock, follows_the_system_clock_while_the_clocks_agree) {
   Member one{Duration::millis(90)};
   Member two{Duration()};
   Member three{Duration()};
-  one.hear(NodeId(2), two);
-  one.hear(NodeId(3), three);
+  one.record_heartbeat(NodeId(2), two);
+  one.record_heartbeat(NodeId(3), three);
   one.clock.establish();
   EXPECT_TRUE(about(one.wrong(), Duration::millis(90)));
 }
@@ -133,7 +133,7 @@ TEST(cluster_clock, a_delayed_clock_sample_does_not_set_the_clock_back) {
   leader.clock.write_reading(late);
   SkewedMachine::passed = SkewedMachine::passed + Duration::seconds(2);
   one.clock.on_reading(NodeId(1), late, one.machine.now());
-  one.hear(NodeId(1), leader);
+  one.record_heartbeat(NodeId(1), leader);
   EXPECT_TRUE(about(one.wrong(), Duration()));
   one.clock.establish();
   leader.clock.write_reading(late = "");

@@ -39,7 +39,7 @@ struct Counters {
   uint64_t messages_received = 0;
   uint64_t messages_bad = 0;
   uint64_t reads_local = 0;
-  uint64_t reads_by_round = 0;
+  uint64_t quorum_reads = 0;
   uint64_t forwarded = 0;
   uint64_t displaced = 0;  // commands retried because their entry was overwritten
   uint64_t repeated = 0;   // commands sent again although they may have been applied
@@ -63,7 +63,7 @@ struct Counters {
   uint64_t start_damages = 0;      // places in log and snapshots that recovery found damaged
   uint64_t replicas_diverged = 0;  // replaced because the leader lacked committed entries
   // How often a replica's state stopped matching the leader's, according to their digests.
-  uint64_t states_unequal = 0;
+  uint64_t checksum_mismatches = 0;
   uint64_t flush_failures = 0;
   uint64_t slow_disk_transfers = 0;  // leaderships given to a node with a faster disk
   uint64_t stalls = 0;               // ticks skipped because the process had stalled

@@ -104,7 +104,7 @@ struct Options {
   // If `initial` lists only this node, the node waits this long before it creates the cluster. The
   // wait detects a lost data directory: if another node connects meanwhile, the cluster already
   // exists.
-  Duration lone_founder_listens;
+  Duration lone_bootstrap_delay;
   // Addresses of nodes of an existing cluster to join, as an alternative to `initial`.
   std::vector<std::string> seeds;
   uint64_t cluster_id = 1;

@@ -43,7 +43,7 @@ void Peers::set_link(NodeId peer, bool up) {
   }
 }
 
-void Peers::send_heartbeats(std::string_view stage, bool has_lived) {
+void Peers::send_heartbeats(std::string_view stage, bool has_seen_election) {
   is_any_rate_limited_ =
       own_report_.write_rate_max != 0 || std::ranges::any_of(reports_, [](const auto& each) {
         return each.second.write_rate_max != 0;
@@ -57,18 +57,18 @@ void Peers::send_heartbeats(std::string_view stage, bool has_lived) {
   for (const NodeId peer : peers_) {
     // Peers that this node works with (partners) get frequent heartbeats. A former partner still
     // expects the next one soon, so it gets one more, which announces the longer interval.
-    if (greets_all || is_partner(peer, has_lived) || partners_.erase(peer) != 0) {
+    if (greets_all || is_partner(peer, has_seen_election) || partners_.erase(peer) != 0) {
       rpc::Outbox& outbox = outboxes_.fastest_to(peer);
-      add_heartbeat(outbox, peer, has_lived);
-      outbox.add(peer, GroupId(), rpc::ItemKind::kFounding,
+      add_heartbeat(outbox, peer, has_seen_election);
+      outbox.add(peer, GroupId(), rpc::ItemKind::kBootstrap,
                  [stage](std::string& out) { out.append(stage); });
     }
   }
 }
 
-void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
+void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_election) {
   outbox.add(peer, GroupId(), rpc::ItemKind::kHeartbeat, [this](std::string& out) {
-    liveness_.write_beat(out);
+    liveness_.write_heartbeat(out);
     context_.clock.write_reading(out);
     Writer writer(out);
     writer.u32(
@@ -81,7 +81,7 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
     writer.u8(static_cast<uint8_t>(own_report_.timestamps));
     writer.varint(own_report_.live_peers);
   });
-  const bool is_frequent = is_partner(peer, has_lived);
+  const bool is_frequent = is_partner(peer, has_seen_election);
   if (is_frequent) {
     // Each heartbeat announces when the next is due, and this one announces the short interval. An
     // entry in partners_ makes send_heartbeats() keep that promise, even if the peer no longer
@@ -89,23 +89,24 @@ void Peers::add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived) {
     partners_.try_emplace(peer);
   }
   const raft::Options& options = context_.options.raft;
-  const rpc::RoundTripTimes::PeerSettings habits{
+  const rpc::RoundTripTimes::PeerSettings peer_settings{
       is_frequent ? options.heartbeat_interval : kStrangersPause, options.election_timeout_min};
-  outbox.add(peer, GroupId(), rpc::ItemKind::kTiming,
-             [&](std::string& out) { distances_.write(peer, habits, context_.clock.now(), out); });
+  outbox.add(peer, GroupId(), rpc::ItemKind::kTiming, [&](std::string& out) {
+    distances_.write(peer, peer_settings, context_.clock.now(), out);
+  });
 }
 
-bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_lived) {
+bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_seen_election) {
   // A peer that was removed from the cluster while it was down may not know that, so notify it.
   // Send a heartbeat too: the peer transfers its leaderships only to nodes that it considers alive.
   if (has(former_, from)) {
     outboxes_.ordered().add(from, GroupId(), rpc::ItemKind::kRemoved, [](std::string&) {});
-    greet(from, has_lived);
-  } else if (bytes.size() > rpc::Liveness::kBeatBytes && contains(from)) {
-    context_.clock.on_reading(from, bytes.substr(rpc::Liveness::kBeatBytes), context_.now);
+    greet(from, has_seen_election);
+  } else if (bytes.size() > rpc::Liveness::kHeartbeatBytes && contains(from)) {
+    context_.clock.on_reading(from, bytes.substr(rpc::Liveness::kHeartbeatBytes), context_.now);
     on_report(from, bytes);
   }
-  const rpc::LivenessChange heard = liveness_.on_beat(from, bytes, context_.now);
+  const rpc::LivenessChange heard = liveness_.on_heartbeat(from, bytes, context_.now);
   if (heard == rpc::LivenessChange::kMalformed) {
     ++context_.counters.messages_bad;
   }
@@ -114,7 +115,7 @@ bool Peers::on_heartbeat(NodeId from, std::string_view bytes, bool has_lived) {
 
 void Peers::on_report(NodeId from, std::string_view heartbeat) {
   Reader reader(heartbeat);
-  (void)reader.raw(rpc::Liveness::kBeatBytes + ClusterClock::kReadingBytes);
+  (void)reader.raw(rpc::Liveness::kHeartbeatBytes + ClusterClock::kReadingBytes);
   NodeReport report;
   report.flush_time = Duration::micros(reader.u32());
   report.is_behind = reader.boolean();
@@ -171,7 +172,7 @@ bool Peers::on_timing(NodeId from, std::string_view bytes) {
     return false;
   }
   // Set the peer's failure timeout so that it tolerates one lost heartbeat, followed by a slow one.
-  liveness_.allow(from, distances_.habits(from)->pause * 2 + distances_.followed(from) * 3);
+  liveness_.allow(from, distances_.peer_settings(from)->pause * 2 + distances_.followed(from) * 3);
   return true;
 }
 
@@ -202,9 +203,9 @@ void Peers::note_partner(NodeId peer) {
   }
 }
 
-bool Peers::is_partner(NodeId peer, bool has_lived) const {
+bool Peers::is_partner(NodeId peer, bool has_seen_election) const {
   const auto partner = partners_.find(peer);
-  return peers_.size() <= kFew || !has_lived ||
+  return peers_.size() <= kFew || !has_seen_election ||
          (partner != partners_.end() && context_.now < partner->second);
 }
 
@@ -221,8 +222,10 @@ raft::PeerTiming Peers::timing_of(const raft::Config& members, bool leads) const
     if (votes || leads) {
       timing.round_trip = std::max(timing.round_trip, distances_.followed(member));
     }
-    if (const auto habits = distances_.habits(member); votes && habits.has_value()) {
-      timing.loyalty = std::min(timing.loyalty, habits->loyalty);
+    if (const auto peer_settings = distances_.peer_settings(member);
+        votes && peer_settings.has_value()) {
+      timing.leader_stickiness =
+          std::min(timing.leader_stickiness, peer_settings->leader_stickiness);
     }
   }
   return timing;

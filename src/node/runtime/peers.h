@@ -148,18 +148,20 @@ class Peers {
   void on_removed() { is_removed_ = true; }
 
   // ---- heartbeats -------------------------------------------------------------------------------
-  // Sends the node-level heartbeats that are due. During cluster bootstrap (`has_lived` is false),
-  // every peer gets a heartbeat in each interval, because the initial nodes wait for each other.
-  // Each heartbeat carries `stage`, this node's bootstrap progress (Bootstrapper::stage()).
-  void send_heartbeats(std::string_view stage, bool has_lived);
+  // Sends the node-level heartbeats that are due. During cluster bootstrap (`has_seen_election` is
+  // false), every peer gets a heartbeat in each interval, because the initial nodes wait for each
+  // other. Each heartbeat carries `stage`, this node's bootstrap progress (Bootstrapper::stage()).
+  void send_heartbeats(std::string_view stage, bool has_seen_election);
   // Returns the status that this node will send in its next heartbeats, for the caller to update.
   [[nodiscard]] NodeReport& own_report() { return own_report_; }
   // Sends one heartbeat through the ordered outbox, so that it arrives before the messages that are
   // queued after it.
-  void greet(NodeId peer, bool has_lived) { add_heartbeat(outboxes_.ordered(), peer, has_lived); }
+  void greet(NodeId peer, bool has_seen_election) {
+    add_heartbeat(outboxes_.ordered(), peer, has_seen_election);
+  }
   // Handles a peer's heartbeat. Returns true if the peer was considered dead until now, or has
   // restarted.
-  [[nodiscard]] bool on_heartbeat(NodeId from, std::string_view bytes, bool has_lived);
+  [[nodiscard]] bool on_heartbeat(NodeId from, std::string_view bytes, bool has_seen_election);
   // Handles a peer's timing message (rpc::RoundTripTimes). Returns true if timing_of() may have
   // changed.
   [[nodiscard]] bool on_timing(NodeId from, std::string_view bytes);
@@ -212,8 +214,8 @@ class Peers {
     return std::find(nodes.begin(), nodes.end(), node) != nodes.end();
   }
   [[nodiscard]] uint64_t lowest_write_rate(const raft::Config& members) const;
-  [[nodiscard]] bool is_partner(NodeId peer, bool has_lived) const;
-  void add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_lived);
+  [[nodiscard]] bool is_partner(NodeId peer, bool has_seen_election) const;
+  void add_heartbeat(rpc::Outbox& outbox, NodeId peer, bool has_seen_election);
   void on_report(NodeId from, std::string_view heartbeat);
 
   Context& context_;

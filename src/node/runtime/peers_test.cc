@@ -26,9 +26,9 @@ struct CountingNet final : env::Net {
 
 class PeersTest : public OnePart {
  protected:
-  bool hear(NodeId from, uint64_t incarnation) {
+  bool record_heartbeat(NodeId from, uint64_t incarnation) {
     std::string beat;
-    rpc::Liveness({}, incarnation, 1).write_beat(beat);
+    rpc::Liveness({}, incarnation, 1).write_heartbeat(beat);
     return peers_.on_heartbeat(from, beat, true);
   }
   // Sends heartbeats, and returns the number of peers that got one.
@@ -45,9 +45,9 @@ class PeersTest : public OnePart {
 
 TEST_F(PeersTest, a_peer_that_appears_restarts_or_falls_silent_is_reported_once) {
   const NodeId peer(2);
-  EXPECT_TRUE(hear(peer, 7));
-  EXPECT_FALSE(hear(peer, 7));
-  EXPECT_TRUE(hear(peer, 8));
+  EXPECT_TRUE(record_heartbeat(peer, 7));
+  EXPECT_FALSE(record_heartbeat(peer, 7));
+  EXPECT_TRUE(record_heartbeat(peer, 8));
   EXPECT_EQ(peers_.level_of(peer), 1);
   EXPECT_EQ(peers_.level_of(NodeId(1)), 2);
   pass(options_.raft.election_timeout_max * 2);

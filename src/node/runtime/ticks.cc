@@ -44,7 +44,7 @@ void Ticker::await(Tickable& group) {
 void Ticker::arm(bool is_idle) {
   tick_at_ = context_.clock.now() + context_.options.tick;
   if (active_.empty() && is_idle) {
-    tick_at_ = std::max(tick_at_, beat_at_);
+    tick_at_ = std::max(tick_at_, heartbeat_at_);
     // begin() treats a long gap since ticked_at_ as a stall of the process. This long sleep is
     // intended, so move ticked_at_ forward to one tick interval before the wake-up.
     ticked_at_ = tick_at_ - context_.options.tick;
@@ -95,11 +95,11 @@ void Ticker::tick_groups() {
   }
 }
 
-bool Ticker::take_beat() {
-  if (context_.now < beat_at_) {
+bool Ticker::take_heartbeat() {
+  if (context_.now < heartbeat_at_) {
     return false;
   }
-  beat_at_ = context_.now + context_.options.raft.heartbeat_interval;
+  heartbeat_at_ = context_.now + context_.options.raft.heartbeat_interval;
   return true;
 }
 

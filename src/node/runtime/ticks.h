@@ -63,7 +63,7 @@ class Ticker {
   [[nodiscard]] bool begin();
   void tick_groups();
   // Returns true once per heartbeat interval, when the heartbeats between nodes are due.
-  [[nodiscard]] bool take_beat();
+  [[nodiscard]] bool take_heartbeat();
 
  private:
   struct ActiveGroup {
@@ -74,7 +74,7 @@ class Ticker {
   Context& context_;
   UniqueFunction<void()> fired_;
   std::vector<ActiveGroup> active_;
-  Instant beat_at_;
+  Instant heartbeat_at_;
   Instant ticked_at_;
   Instant tick_at_;          // when the next tick is due
   bool stall_seen_ = false;  // the last tick saw a stall and was skipped

@@ -17,15 +17,15 @@ struct CountedTicks final : Tickable {
 };
 
 TEST_F(OnePart, a_group_is_ticked_on_demand_and_only_after_its_pending_work) {
-  Ticker ticks(context_, [] {});
+  Ticker ticker(context_, [] {});
   CountedTicks quiet, busy, dirty;
   quiet.wants = false;
   dirty.dirty = true;
   for (CountedTicks* const group : {&quiet, &busy, &dirty}) {
-    ticks.activate(*group);
+    ticker.activate(*group);
   }
   for (int step = 0; step < 3; ++step) {
-    ticks.tick_groups();
+    ticker.tick_groups();
     pass(Duration::millis(15));
   }
   EXPECT_EQ(quiet.ticks, 1);
@@ -36,24 +36,24 @@ TEST_F(OnePart, a_group_is_ticked_on_demand_and_only_after_its_pending_work) {
 }
 
 TEST_F(OnePart, one_tick_is_skipped_after_a_stall_but_never_two) {
-  Ticker ticks(context_, [] {});
+  Ticker ticker(context_, [] {});
   pass(Ticker::kStall * 2);
-  EXPECT_FALSE(ticks.begin());
+  EXPECT_FALSE(ticker.begin());
   pass(Ticker::kStall * 2);
-  EXPECT_TRUE(ticks.begin());
+  EXPECT_TRUE(ticker.begin());
   EXPECT_EQ(context_.counters.stalls, 1u);
 }
 
 TEST_F(OnePart, an_idle_node_sleeps_until_its_heartbeat_or_until_a_group_is_active) {
   options_.raft.heartbeat_interval = Duration::seconds(1);
   int fired = 0;
-  Ticker ticks(context_, [&fired] { ++fired; });
-  EXPECT_TRUE(ticks.take_beat());
-  ticks.arm(true);
+  Ticker ticker(context_, [&fired] { ++fired; });
+  EXPECT_TRUE(ticker.take_heartbeat());
+  ticker.arm(true);
   pass(options_.tick * 4);
   EXPECT_EQ(fired, 0);
   CountedTicks group;
-  ticks.activate(group);
+  ticker.activate(group);
   pass(options_.tick * 2);
   EXPECT_EQ(fired, 1);
 }

@@ -56,33 +56,33 @@ void ExpiryDriver::drop_command() {
   command_ = Buffer();
 }
 
-void ExpiryDriver::hear(const WaitingRead& beat, Instant now) {
+void ExpiryDriver::record_heartbeat(const WaitingRead& heartbeat, Instant now) {
   const state::GroupMachine& machine = state_.machine();
   std::vector<std::string> subjects;
-  machine.subjects(beat.service, beat.body, subjects);
+  machine.subjects(heartbeat.service, heartbeat.body, subjects);
   for (const std::string& subject : subjects) {
-    leases_.hear(beat.service, subject, now,
-                 [&machine](state::ServiceId service, std::string_view known) {
-                   return machine.has_subject(service, known);
-                 });
+    leases_.record_heartbeat(heartbeat.service, subject, now,
+                             [&machine](state::ServiceId service, std::string_view known) {
+                               return machine.has_subject(service, known);
+                             });
   }
 }
 
-void ExpiryDriver::keep(WaitingRead beat) {
-  ASSERT(must_beats_wait());
-  if (beats_.size() >= limits::kPendingRequestsMax) {
-    beat.done(Status(Code::kResourceExhausted, "too many heartbeats are waiting; retry later"), {},
-              state_.origin());
+void ExpiryDriver::keep(WaitingRead heartbeat) {
+  ASSERT(must_heartbeats_wait());
+  if (heartbeats_.size() >= limits::kPendingRequestsMax) {
+    heartbeat.done(Status(Code::kResourceExhausted, "too many heartbeats are waiting; retry later"),
+                   {}, state_.origin());
   } else {
-    beats_.push_back(std::move(beat));
+    heartbeats_.push_back(std::move(heartbeat));
   }
 }
 
-void ExpiryDriver::refuse_beats() {
-  for (WaitingRead& beat : take_beats()) {
-    beat.done(Status(Code::kUnavailable,
-                     "the heartbeat was not confirmed: the leader changed or timed out"),
-              {}, state_.origin());
+void ExpiryDriver::refuse_heartbeats() {
+  for (WaitingRead& heartbeat : take_heartbeats()) {
+    heartbeat.done(Status(Code::kUnavailable,
+                          "the heartbeat was not confirmed: the leader changed or timed out"),
+                   {}, state_.origin());
   }
 }
 

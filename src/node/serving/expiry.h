@@ -66,19 +66,21 @@ class ExpiryDriver {
 
   // ---- heartbeats -------------------------------------------------------------------------------
   [[nodiscard]] state::Leases& leases() { return leases_; }
-  [[nodiscard]] bool must_beats_wait() const {
+  [[nodiscard]] bool must_heartbeats_wait() const {
     return !index_.none() || !command_.empty() || state_.is_occupied();
   }
   // Renews the leases listed in a client's heartbeat. The client must not be told so while
-  // must_beats_wait() is true.
-  void hear(const WaitingRead& beat, Instant now);
+  // must_heartbeats_wait() is true.
+  void record_heartbeat(const WaitingRead& heartbeat, Instant now);
   // A client's heartbeat must wait while an expiry command is pending, because that command may end
-  // its lease (see must_beats_wait()). This queues the heartbeat, or rejects it if the queue is
-  // full.
-  void keep(WaitingRead beat);
-  [[nodiscard]] std::vector<WaitingRead> take_beats() { return std::exchange(beats_, {}); }
-  void refuse_beats();
-  [[nodiscard]] const std::vector<WaitingRead>& beats() const { return beats_; }
+  // its lease (see must_heartbeats_wait()). This queues the heartbeat, or rejects it if the queue
+  // is full.
+  void keep(WaitingRead heartbeat);
+  [[nodiscard]] std::vector<WaitingRead> take_heartbeats() {
+    return std::exchange(heartbeats_, {});
+  }
+  void refuse_heartbeats();
+  [[nodiscard]] const std::vector<WaitingRead>& heartbeats() const { return heartbeats_; }
 
   // ---- time, for a leader -----------------------------------------------------------------------
   [[nodiscard]] bool has_next() const { return next_ != Stamp::never(); }
@@ -104,7 +106,7 @@ class ExpiryDriver {
   Index index_;           // the expiry command in flight; zero if there is none
   Buffer command_;
   state::Leases leases_;
-  std::vector<WaitingRead> beats_;
+  std::vector<WaitingRead> heartbeats_;
 };
 
 }  // namespace quorate::node

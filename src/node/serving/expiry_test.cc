@@ -25,12 +25,12 @@ TEST_F(OnePart, one_expiry_command_is_under_way_at_a_time_and_heartbeats_wait_fo
   const raft::Entry entry = next_entry(state, std::string(expiry.take_command().view()));
   expiry.proposed(entry.index);
   EXPECT_FALSE(expiry.may_check(context_.now));
-  EXPECT_TRUE(expiry.must_beats_wait());
+  EXPECT_TRUE(expiry.must_heartbeats_wait());
 
   ASSERT_TRUE(apply(state, entry).ok());
   expiry.on_entry();
   expiry.on_applied();
-  EXPECT_FALSE(expiry.must_beats_wait());
+  EXPECT_FALSE(expiry.must_heartbeats_wait());
   EXPECT_FALSE(expiry.check(time, context_.now));
 }
 

@@ -99,7 +99,7 @@ void Queries::add(WaitingRead read, state::ReadMode mode) {
 
 void Queries::add_to_round(WaitingRead read) {
   reads_.add(std::move(read));
-  ++context_.counters.reads_by_round;
+  ++context_.counters.quorum_reads;
 }
 
 // Requests one read index from Raft for all waiting reads. Raft must check its leader lease against

@@ -41,13 +41,13 @@ class Queries {
     CacheGate& gate;
   };
 
-  Queries(Context& context, RequestRouter& router, const Dependencies& parts)
+  Queries(Context& context, RequestRouter& router, const Dependencies& deps)
       : context_(context),
         router_(router),
-        turn_(parts.turn),
-        log_(parts.log),
-        state_(parts.state),
-        gate_(parts.gate) {}
+        turn_(deps.turn),
+        log_(deps.log),
+        state_(deps.state),
+        gate_(deps.gate) {}
 
   // Gives direct access to the state machine if `mode` allows a local read right now. Otherwise the
   // result is empty.

@@ -158,21 +158,22 @@ class Tallies : public ::testing::Test {
   Group& group(NodeId id) { return *node(id).group(kTallyGroup); }
   Index last_index() { return group(leader()).raft().last_index(); }
 
-  state::Done hear() {
+  state::Done record_heartbeat() {
     return [&heard = heard_.emplace_back()](const Status& status, std::string_view answer,
                                             const state::AnswerOrigin&) {
       Reader reader(answer);
-      const Status said = status.ok() ? state::decode_status(reader) : status;
-      heard = said.ok() && reader.left() != 0 ? reader.rest() : row_of(said.code()).name;
+      const Status response = status.ok() ? state::decode_status(reader) : status;
+      heard = response.ok() && reader.left() != 0 ? reader.rest() : row_of(response.code()).name;
     };
   }
   Heard propose(NodeId at, std::string_view body, state::CommandKey key = {},
                 Duration timeout = Duration::seconds(20)) {
-    node(at).propose({kTallyGroup, kTally, state::kOwnSession, 0, body, timeout, key}, hear());
+    node(at).propose({kTallyGroup, kTally, state::kOwnSession, 0, body, timeout, key},
+                     record_heartbeat());
     return heard_.back();
   }
   Heard query(NodeId at, std::string_view body = "?", state::Consistency consistency = {}) {
-    node(at).query({kTallyGroup, kTally, {consistency, {}}, body}, hear());
+    node(at).query({kTallyGroup, kTally, {consistency, {}}, body}, record_heartbeat());
     return heard_.back();
   }
   void isolate(NodeId id) {

@@ -50,16 +50,16 @@ class Writes final : private state::AnswerSink {
     Queries& queries;
   };
 
-  Writes(Context& context, const Peers& peers, RequestRouter& router, const Dependencies& parts)
+  Writes(Context& context, const Peers& peers, RequestRouter& router, const Dependencies& deps)
       : context_(context),
         peers_(peers),
         router_(router),
-        turn_(parts.turn),
-        log_(parts.log),
-        state_(parts.state),
-        gate_(parts.gate),
-        queries_(parts.queries),
-        proposals_(parts.log.id(), context.options.id) {}
+        turn_(deps.turn),
+        log_(deps.log),
+        state_(deps.state),
+        gate_(deps.gate),
+        queries_(deps.queries),
+        proposals_(deps.log.id(), context.options.id) {}
 
   // ---- proposing --------------------------------------------------------------------------------
   // Adds the command to the batch that is being collected. Each batch becomes one log entry.

@@ -30,42 +30,43 @@ Result<Index> GroupLog::propose(Buffer payload, Stamp at, Instant now) {
   append.at = at;
   append.payload = std::move(payload);
   raft::Receivers followers;
-  raft::ReadyState duties;
-  if (!raft_.propose_single(append, followers, duties, now)) {
+  raft::ReadyState ready_state;
+  if (!raft_.propose_single(append, followers, ready_state, now)) {
     return raft_.propose(raft::EntryKind::kCommand, append.at, std::move(append.payload), now);
   }
   outboxes_.send(id_, append, followers);
-  append_single(append, duties);
-  flushes_.add({id_, birth_, duties.persist_through});
-  raise_commit(duties.commit);
+  append_single(append, ready_state);
+  flushes_.add({id_, birth_, ready_state.persist_through});
+  raise_commit(ready_state.commit);
   return append.previous.next();
 }
 
 bool GroupLog::accept(const raft::SingleAppend& append, NodeId from, Instant now) {
   storage_.wal().fetch_ahead(id_);
-  raft::ReadyState duties;
-  if (!raft_.accept_single(append, from, duties, now)) {
+  raft::ReadyState ready_state;
+  if (!raft_.accept_single(append, from, ready_state, now)) {
     return false;
   }
-  append_single(append, duties);
+  append_single(append, ready_state);
   const raft::Acknowledgement answer{append.term, append.previous.next(), append.round};
   // The acknowledgement must wait until the entry is durable.
-  flushes_.add({id_, birth_, duties.persist_through, from, answer});
+  flushes_.add({id_, birth_, ready_state.persist_through, from, answer});
   if (MUTANT(single_ack_before_persist)) {
     outboxes_.send(id_, answer, from);
   }
-  raise_commit(duties.commit);
+  raise_commit(ready_state.commit);
   return true;
 }
 
-void GroupLog::append_single(const raft::SingleAppend& append, const raft::ReadyState& duties) {
+void GroupLog::append_single(const raft::SingleAppend& append,
+                             const raft::ReadyState& ready_state) {
   constexpr auto kKind = static_cast<uint8_t>(raft::EntryKind::kCommand);
   const wal::Record record{append.previous.next(), append.term, kKind, append.at, append.payload};
   wal::State state;
-  if (duties.hard_state.has_value()) {
-    state = state_of(*duties.hard_state);
+  if (ready_state.hard_state.has_value()) {
+    state = state_of(*ready_state.hard_state);
   }
-  storage_.wal().append(id_, duties.hard_state.has_value() ? &state : nullptr, {&record, 1});
+  storage_.wal().append(id_, ready_state.hard_state.has_value() ? &state : nullptr, {&record, 1});
 }
 
 void GroupLog::carry_out(raft::Ready& ready) {

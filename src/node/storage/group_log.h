@@ -33,14 +33,14 @@ class GroupLog {
   // `birth` is a number that distinguishes this replica from earlier, destroyed replicas of the
   // same group on this node (replicas.h).
   GroupLog(GroupId id, uint64_t birth, const raft::Options& options, raft::RestoredState restored,
-           const Dependencies& parts)
+           const Dependencies& deps)
       : id_(id),
         birth_(birth),
-        context_(parts.context),
-        storage_(parts.storage),
-        outboxes_(parts.outboxes),
-        flushes_(parts.flushes),
-        raft_(options, std::move(restored), parts.context.clock.now()),
+        context_(deps.context),
+        storage_(deps.storage),
+        outboxes_(deps.outboxes),
+        flushes_(deps.flushes),
+        raft_(options, std::move(restored), deps.context.clock.now()),
         commit_(raft_.commit()) {}
 
   // ---- writing ----------------------------------------------------------------------------------
@@ -96,7 +96,7 @@ class GroupLog {
   [[nodiscard]] Index commit() const { return commit_; }
 
  private:
-  void append_single(const raft::SingleAppend& append, const raft::ReadyState& duties);
+  void append_single(const raft::SingleAppend& append, const raft::ReadyState& ready_state);
   void send(std::span<const raft::Message> messages);
   void on_unreadable(Index index, const Status& status, Instant now);
 

@@ -58,49 +58,49 @@ void demand(lua_State* lua, bool holds, std::string_view error) {
 
 void push_reply(lua_State* lua, std::string_view& bytes, int protocol);
 
-void push_aggregate(lua_State* lua, const ReplyElement& part, std::string_view& bytes,
+void push_aggregate(lua_State* lua, const ReplyElement& element, std::string_view& bytes,
                     int protocol) {
   luaL_checkstack(lua, 6, "reply");
-  lua_createtable(lua, part.kind == '*' ? static_cast<int>(part.number) : 0, 0);
-  for (int at = 1; at <= part.number; ++at) {
+  lua_createtable(lua, element.kind == '*' ? static_cast<int>(element.number) : 0, 0);
+  for (int at = 1; at <= element.number; ++at) {
     push_reply(lua, bytes, protocol);
-    if (part.kind == '*') {
+    if (element.kind == '*') {
       lua_rawseti(lua, -2, at);
       continue;
     }
-    if (part.kind == '%') {
+    if (element.kind == '%') {
       push_reply(lua, bytes, protocol);
     } else {
       lua_pushboolean(lua, 1);
     }
     lua_rawset(lua, -3);
   }
-  if (part.kind != '*') {
-    wrap(lua, part.kind == '%' ? "map" : "set");
+  if (element.kind != '*') {
+    wrap(lua, element.kind == '%' ? "map" : "set");
   }
 }
 
 void push_reply(lua_State* lua, std::string_view& bytes, int protocol) {
-  ReplyElement part;
-  demand(lua, take_part(bytes, part), "ERR the reply of a command is incomplete");
-  Sandbox::of(lua).work_for(part.text.size());
-  switch (part.kind) {
-    case '$': return push_text(lua, part.text);
-    case ':': return lua_pushnumber(lua, static_cast<double>(part.number));
-    case '#': return lua_pushboolean(lua, part.text == "t");
+  ReplyElement element;
+  demand(lua, take_part(bytes, element), "ERR the reply of a command is incomplete");
+  Sandbox::of(lua).work_for(element.text.size());
+  switch (element.kind) {
+    case '$': return push_text(lua, element.text);
+    case ':': return lua_pushnumber(lua, static_cast<double>(element.number));
+    case '#': return lua_pushboolean(lua, element.text == "t");
     case '_': return protocol == 2 ? lua_pushboolean(lua, 0) : lua_pushnil(lua);
-    case '-': return (void)push_error(lua, part.text);
-    case '+': push_text(lua, part.text); return (void)wrap(lua, "ok");
+    case '-': return (void)push_error(lua, element.text);
+    case '+': push_text(lua, element.text); return (void)wrap(lua, "ok");
     case ',':
-      lua_pushnumber(lua, std::strtod(part.text.data(), nullptr));
+      lua_pushnumber(lua, std::strtod(element.text.data(), nullptr));
       return (void)wrap(lua, "double");
     case '=':
-      push_text(lua, part.text.substr(4));
+      push_text(lua, element.text.substr(4));
       wrap(lua, "string");
-      push_text(lua, part.text.substr(0, 3));
+      push_text(lua, element.text.substr(0, 3));
       lua_setfield(lua, -2, "format");
       return (void)wrap(lua, "verbatim_string");
-    default: return push_aggregate(lua, part, bytes, protocol);
+    default: return push_aggregate(lua, element, bytes, protocol);
   }
 }
 

@@ -83,9 +83,9 @@ uint32_t even_bits(uint64_t bits) {
   return even;
 }
 
-uint64_t finest_cell(GeoPoint place, double latitude_max) {
-  return interleaved(GeohashAxis{kLongitudeMax, kFinestLevel}.strip_of(place.longitude),
-                     GeohashAxis{latitude_max, kFinestLevel}.strip_of(place.latitude));
+uint64_t finest_cell(GeoPoint point, double latitude_max) {
+  return interleaved(GeohashAxis{kLongitudeMax, kFinestLevel}.strip_of(point.longitude),
+                     GeohashAxis{latitude_max, kFinestLevel}.strip_of(point.latitude));
 }
 
 double radians(Score degrees) { return degrees.value() * kRadiansPerDegree; }
@@ -181,11 +181,11 @@ std::vector<std::pair<Score, Score>> GeoArea::cover() const {
   return ranges;
 }
 
-std::optional<Score> GeoArea::distance_of(GeoPoint place) const {
-  const double meters = meters_between(center, place);
-  const GeoPoint corner{center.longitude, place.latitude};
+std::optional<Score> GeoArea::distance_of(GeoPoint point) const {
+  const double meters = meters_between(center, point);
+  const GeoPoint corner{center.longitude, point.latitude};
   const bool is_inside = is_box ? meters_between(corner, center) <= (height * unit).value() / 2 &&
-                                      meters_between(place, corner) <= (width * unit).value() / 2
+                                      meters_between(point, corner) <= (width * unit).value() / 2
                                 : meters <= (width * unit).value();
   if (!is_inside) {
     return std::nullopt;

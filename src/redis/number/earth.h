@@ -45,7 +45,7 @@ struct GeoArea {
   // Returns half-open score ranges that cover the area, in the order in which Redis searches them.
   [[nodiscard]] std::vector<std::pair<Score, Score>> cover() const;
   // If the place is inside the area, returns its distance from the center in multiples of `unit`.
-  [[nodiscard]] std::optional<Score> distance_of(GeoPoint place) const;
+  [[nodiscard]] std::optional<Score> distance_of(GeoPoint point) const;
 };
 
 // Returns the length of the unit "m", "km", "ft" or "mi" in meters.

@@ -49,7 +49,7 @@ class StreamRead {
   uint64_t count_max_ = UINT64_MAX;
   bool needs_acknowledgements_ = true;
   Arguments keys_;
-  // For each key, the id after which to read. In XREADGROUP, kGreatestId stands for ">".
+  // For each key, the id after which to read. In XREADGROUP, kLargestId stands for ">".
   std::vector<EntryId> positions_;
 };
 
@@ -121,7 +121,7 @@ EntryId StreamRead::read_position(size_t index) const {
                 "history of this consumer by specifying a proper ID, or use the > ID to get new "
                 "messages. The $ ID would just return an empty result set.");
   if (text == ">") {
-    return kGreatestId;
+    return kLargestId;
   }
   return id_of(text);
 }
@@ -162,19 +162,19 @@ bool StreamRead::serve(std::string_view key, EntryId after) const {
     return false;
   }
   write_key(key);
-  stream.write_entries(after.next(), kGreatestId, count_max_);
+  stream.write_entries(after.next(), kLargestId, count_max_);
   return true;
 }
 
 bool StreamRead::serve_group(Stream& stream, EntryId after) const {
   ConsumerGroup group(stream, *group_);
-  if (after == kGreatestId && stream.id_at(SequenceEnd::kLast) <= group.last_id) {
+  if (after == kLargestId && stream.id_at(SequenceEnd::kLast) <= group.last_id) {
     group.note_empty_poll(consumer_);
     stream.save_changes();
     return false;
   }
   write_key(stream.key());
-  if (after == kGreatestId) {
+  if (after == kLargestId) {
     deliver_new(stream, group);
   } else {
     deliver_again(stream, group, after);
@@ -195,7 +195,7 @@ void StreamRead::deliver_new(const Stream& stream, ConsumerGroup& group) const {
   const PendingEntry pending{std::string(consumer_), call_.now().millis()};
   const Reply::Savepoint mark = call_.reply.mark();
   uint64_t count = 0;
-  stream.for_each(group.last_id.next(), kGreatestId, SequenceEnd::kFirst, [&](const Entry& entry) {
+  stream.for_each(group.last_id.next(), kLargestId, SequenceEnd::kFirst, [&](const Entry& entry) {
     stream.write_entry(entry);
     group.advance(entry.id, count == 0);
     if (needs_acknowledgements_) {

@@ -13,12 +13,12 @@ namespace quorate::redis::ordered {
 namespace {
 
 GeoPoint place_at(const Call& call, size_t at) {
-  const GeoPoint place{score_at(call, at), score_at(call, at + 1)};
-  if (!place.is_on_the_map()) {
-    Call::fail("ERR invalid longitude,latitude pair " + fixed_text(place.longitude, 6) + "," +
-               fixed_text(place.latitude, 6));
+  const GeoPoint point{score_at(call, at), score_at(call, at + 1)};
+  if (!point.is_on_the_map()) {
+    Call::fail("ERR invalid longitude,latitude pair " + fixed_text(point.longitude, 6) + "," +
+               fixed_text(point.latitude, 6));
   }
-  return place;
+  return point;
 }
 
 Score unit_at(const Call& call, size_t at) {
@@ -27,10 +27,10 @@ Score unit_at(const Call& call, size_t at) {
   return *unit;
 }
 
-void write_place(Reply& reply, GeoPoint place) {
+void write_place(Reply& reply, GeoPoint point) {
   reply.array(2);
-  reply.number(coordinate_text(place.longitude));
-  reply.number(coordinate_text(place.latitude));
+  reply.number(coordinate_text(point.longitude));
+  reply.number(coordinate_text(point.latitude));
 }
 
 void geoadd(Call& call) {

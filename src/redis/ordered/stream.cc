@@ -108,7 +108,7 @@ EntryId id_or_bound_of(std::string_view text, uint64_t sequence) {
     return kLeastId;
   }
   if (text == "+") {
-    return kGreatestId;
+    return kLargestId;
   }
   return id_of(text, sequence);
 }
@@ -120,7 +120,7 @@ EntryId bound_of(std::string_view text, SequenceEnd side) {
   }
   const EntryId id = id_of(text.substr(1), sequence);
   if (side == SequenceEnd::kFirst) {
-    Call::require(id != kGreatestId, "ERR invalid start ID for the interval");
+    Call::require(id != kLargestId, "ERR invalid start ID for the interval");
     return id.next();
   }
   Call::require(id != kLeastId, "ERR invalid end ID for the interval");
@@ -134,7 +134,7 @@ Stream::Stream(Call& call, std::string_view key)
   if (found()) {
     Reader reader(fields);
     last_id = read_id(reader);
-    greatest_deleted_id = read_id(reader);
+    max_deleted_id = read_id(reader);
     added = reader.varint();
     last_block_ = reader.rest();
   }
@@ -237,7 +237,7 @@ void Stream::save_changes() {
   std::string now;
   Writer writer(now);
   write_id(last_id, writer);
-  write_id(greatest_deleted_id, writer);
+  write_id(max_deleted_id, writer);
   writer.varint(added);
   writer.raw(last_block_);
   if (now != fields || call().session.view.revision() != saved_revision_) {
@@ -263,8 +263,8 @@ EntryId Stream::id_at(SequenceEnd end) const {
 }
 
 bool Stream::has_holes_from(EntryId id) const {
-  return count > 0 && greatest_deleted_id != kLeastId && id <= greatest_deleted_id &&
-         id_at(SequenceEnd::kFirst) <= greatest_deleted_id;
+  return count > 0 && max_deleted_id != kLeastId && id <= max_deleted_id &&
+         id_at(SequenceEnd::kFirst) <= max_deleted_id;
 }
 
 uint64_t Stream::added_until(EntryId id) const {
@@ -272,7 +272,7 @@ uint64_t Stream::added_until(EntryId id) const {
     return added;
   }
   const EntryId first = id_at(SequenceEnd::kFirst);
-  if (id > last_id || id > first || greatest_deleted_id >= first) {
+  if (id > last_id || id > first || max_deleted_id >= first) {
     return kUnknown;
   }
   return added - count + (id == first ? 1 : 0);
@@ -494,7 +494,7 @@ CollectionRows ConsumerGroup::pending_of(std::string_view consumer) const {
 
 std::optional<uint64_t> ConsumerGroup::lag() const {
   if (stream_.count == 0 ||
-      std::max(last_id, stream_.greatest_deleted_id) < stream_.id_at(SequenceEnd::kFirst)) {
+      std::max(last_id, stream_.max_deleted_id) < stream_.id_at(SequenceEnd::kFirst)) {
     return stream_.count;
   }
   const bool is_counted =

@@ -48,13 +48,13 @@ struct EntryId {
   [[nodiscard]] static EntryId of_row(std::string_view name);
   [[nodiscard]] std::string text() const;
   [[nodiscard]] std::string row() const;
-  // The adjacent ids. They wrap around, so the id after kGreatestId is kLeastId.
+  // The adjacent ids. They wrap around, so the id after kLargestId is kLeastId.
   [[nodiscard]] EntryId next() const { return {millis + (sequence == UINT64_MAX), sequence + 1}; }
   [[nodiscard]] EntryId previous() const { return {millis - (sequence == 0), sequence - 1}; }
   auto operator<=>(const EntryId&) const = default;
 };
 inline constexpr EntryId kLeastId = {};
-inline constexpr EntryId kGreatestId = {UINT64_MAX, UINT64_MAX};
+inline constexpr EntryId kLargestId = {UINT64_MAX, UINT64_MAX};
 
 // Parses an id like EntryId::parse(), but fails the command if the text is not a valid id.
 [[nodiscard]] EntryId id_of(std::string_view text, uint64_t sequence = 0);
@@ -118,7 +118,7 @@ class Stream : public Collection {
 
   const CollectionRows groups = rows("g");
   EntryId last_id;
-  EntryId greatest_deleted_id;
+  EntryId max_deleted_id;
   uint64_t added = 0;
 
  private:

@@ -109,7 +109,7 @@ void xadd(Call& call) {
   if (!stream.found() && !creates) {
     return call.reply.null();
   }
-  Call::require(stream.last_id != kGreatestId,
+  Call::require(stream.last_id != kLargestId,
                 "ERR The stream has exhausted the last possible ID, unable to add more items");
   if (!has_millis || (!has_sequence && id.millis == stream.last_id.next().millis)) {
     id = std::max(id, stream.last_id.next());
@@ -144,7 +144,7 @@ void xdel(Call& call) {
   const uint64_t count_before = stream.count;
   for (size_t at = 2; stream.found() && at < call.size(); ++at) {
     if (const EntryId id = id_of(call[at]); stream.erase(id)) {
-      stream.greatest_deleted_id = std::max(stream.greatest_deleted_id, id);
+      stream.max_deleted_id = std::max(stream.max_deleted_id, id);
     }
   }
   if (stream.count != count_before) {
@@ -171,7 +171,7 @@ void xsetid(Call& call) {
   }
   Stream stream(call, call[1]);
   Call::require(stream.found(), kNoSuchKey);
-  Call::require(id >= stream.greatest_deleted_id,
+  Call::require(id >= stream.max_deleted_id,
                 "ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
   Call::require(id >= stream.id_at(SequenceEnd::kLast),
                 "ERR The ID specified in XSETID is smaller than the target stream top item");
@@ -181,7 +181,7 @@ void xsetid(Call& call) {
   stream.last_id = id;
   stream.added = added.value_or(stream.added);
   if (deleted != kLeastId) {
-    stream.greatest_deleted_id = deleted;
+    stream.max_deleted_id = deleted;
   }
   finish_stream(call, stream, "xsetid");
   call.reply.ok();
@@ -383,12 +383,12 @@ void xinfo_stream(Call& call) {
   reply.field("radix-tree-keys", (stream.count + 99) / 100);
   reply.field("radix-tree-nodes", (stream.count + 99) / 100 + 1);
   reply.field("last-generated-id", stream.last_id.text());
-  reply.field("max-deleted-entry-id", stream.greatest_deleted_id.text());
+  reply.field("max-deleted-entry-id", stream.max_deleted_id.text());
   reply.field("entries-added", stream.added);
   reply.field("recorded-first-entry-id", stream.id_at(SequenceEnd::kFirst).text());
   if (is_full) {
     reply.bulk("entries");
-    stream.write_entries(kLeastId, kGreatestId, max);
+    stream.write_entries(kLeastId, kLargestId, max);
     reply.bulk("groups");
     return write_rows(call, stream.groups, UINT64_MAX, [&](const CollectionRows::Cursor& at) {
       write_whole_group(call, stream, at.name(), max);

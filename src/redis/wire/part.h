@@ -18,26 +18,26 @@ struct ReplyElement {
 
 // Consumes the next part from the front of `bytes`. Returns false, and consumes nothing, if that
 // part is incomplete or malformed.
-[[nodiscard]] inline bool take_part(std::string_view& bytes, ReplyElement& part) {
+[[nodiscard]] inline bool take_part(std::string_view& bytes, ReplyElement& element) {
   constexpr std::string_view kEnd = "\r\n";
   const size_t line = bytes.find(kEnd);
   if (line == std::string_view::npos || line == 0) {
     return false;
   }
-  part = {.kind = bytes.front(), .text = bytes.substr(1, line - 1)};
+  element = {.kind = bytes.front(), .text = bytes.substr(1, line - 1)};
   size_t size = line + kEnd.size();
-  if (std::string_view(":$=*%~>|").find(part.kind) != std::string_view::npos &&
-      !read_whole(part.text, part.number)) {
+  if (std::string_view(":$=*%~>|").find(element.kind) != std::string_view::npos &&
+      !read_whole(element.text, element.number)) {
     return false;
   }
-  if (part.kind != ':' && part.number < 0) {
-    part = {.kind = '_'};
-  } else if (part.kind == '$' || part.kind == '=') {
-    if (bytes.size() - size < static_cast<uint64_t>(part.number) + kEnd.size()) {
+  if (element.kind != ':' && element.number < 0) {
+    element = {.kind = '_'};
+  } else if (element.kind == '$' || element.kind == '=') {
+    if (bytes.size() - size < static_cast<uint64_t>(element.number) + kEnd.size()) {
       return false;
     }
-    part.text = bytes.substr(size, static_cast<size_t>(part.number));
-    size += part.text.size() + kEnd.size();
+    element.text = bytes.substr(size, static_cast<size_t>(element.number));
+    size += element.text.size() + kEnd.size();
   }
   bytes.remove_prefix(size);
   return true;

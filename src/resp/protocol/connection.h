@@ -189,7 +189,7 @@ class Connection final : public listener::Connection {
   [[nodiscard]] bool take_next() override;
   [[nodiscard]] bool on_pause() override { return session_->send_gathered(); }
   [[nodiscard]] bool wants_input() const override { return !held_ && may_take(); }
-  [[nodiscard]] bool owes_answers() const override { return in_flight() > 0; }
+  [[nodiscard]] bool has_pending_responses() const override { return in_flight() > 0; }
   void on_input_end() override;
   void check_time(Instant now) override;
   void on_drain() override;

@@ -80,7 +80,7 @@ ChangeFeed::FeedCursor* ChangeFeed::find(GroupId group, const Listener& listener
 void ChangeFeed::on_applied(GroupId group) {
   const auto found = sources_.find(group);
   if (found != sources_.end() && !found->second.followers.empty()) {
-    const Duration rest = found->second.rested_at - clock_.now();
+    const Duration rest = found->second.backoff_until - clock_.now();
     if (rest > Duration()) {
       read_within(group, rest);
     } else {
@@ -209,7 +209,7 @@ void ChangeFeed::end_question(GroupId group, bool is_answered) {
   GroupFeed& source = sources_[group];
   ASSERT(source.is_asking);
   source.is_asking = false;
-  source.rested_at = clock_.now() + kAskPause;
+  source.backoff_until = clock_.now() + kAskPause;
   if (!is_answered) {
     read_within(group, kRetryPause);
   } else if (source.is_stale) {

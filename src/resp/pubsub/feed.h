@@ -71,7 +71,7 @@ class ChangeFeed final : private state::AppliedListener {
     bool is_deferred = false;
     bool is_asking = false;  // a query to the leader is in flight
     bool is_stale = false;   // the group has changed since that query was sent
-    Instant rested_at;       // no new query goes to the leader before this time
+    Instant backoff_until;   // no new query goes to the leader before this time
     Instant timer_at = Instant::never();
   };
 

@@ -135,13 +135,13 @@ void run_master_address(Client& client, Arguments arguments, Reply& reply) {
 }
 
 void start_sentinels(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   if (!is_master_name(client, arguments[2])) {
-    return place.fail(kNoSuchMaster);
+    return target.fail(kNoSuchMaster);
   }
-  client.context().topology.ask_for_sentinels([place](const std::vector<NodeView>& others) {
-    place.finish([&](Reply& reply) {
-      const ClusterView view = place.client().context().topology.view();
+  client.context().topology.ask_for_sentinels([target](const std::vector<NodeView>& others) {
+    target.finish([&](Reply& reply) {
+      const ClusterView view = target.client().context().topology.view();
       reply.array(others.size());
       for (const NodeView& node : others) {
         write_instance(view, node, node_name(view.cluster_id, node.id), "sentinel", reply);

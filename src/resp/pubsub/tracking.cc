@@ -198,26 +198,26 @@ void Tracking::start(Connection& connection, ClientScope& scope, Tracker::Option
     Status status = {};
   };
   const std::vector<GroupId> groups = backend_.kv.groups_of(scope.keyspace(), {});
-  const auto join = std::make_shared<FanOut>(connection.shared_from_this(), std::move(options),
-                                             std::move(done), groups.size());
-  const auto on_group_done = [this, join, &scope] {
-    ASSERT(join->groups_left > 0 && starting_ > 0);
-    if (--join->groups_left > 0) {
+  const auto fan_out = std::make_shared<FanOut>(connection.shared_from_this(), std::move(options),
+                                                std::move(done), groups.size());
+  const auto on_group_done = [this, fan_out, &scope] {
+    ASSERT(fan_out->groups_left > 0 && starting_ > 0);
+    if (--fan_out->groups_left > 0) {
       return;
     }
     --starting_;
-    if (join->status.ok() && join->connection->is_open()) {
-      add(*join->connection, scope, std::move(join->options));
+    if (fan_out->status.ok() && fan_out->connection->is_open()) {
+      add(*fan_out->connection, scope, std::move(fan_out->options));
     }
-    join->done(join->status);
+    fan_out->done(fan_out->status);
   };
   ++starting_;
   // Ask each group's leader for its current revision, and follow the changes from there on.
   for (const GroupId group : groups) {
-    const auto on_usage = [this, join, on_group_done, group](const Result<kv::Usage>& usage,
-                                                             const state::AnswerOrigin&) {
+    const auto on_usage = [this, fan_out, on_group_done, group](const Result<kv::Usage>& usage,
+                                                                const state::AnswerOrigin&) {
       if (!usage.ok()) {
-        join->status = usage.status();
+        fan_out->status = usage.status();
         return on_group_done();
       }
       followed_.insert(group);

@@ -99,8 +99,8 @@ CallerRef caller_of(const meta::Principal& principal, const meta::State& state) 
   return std::make_shared<const Caller>(principal.name, std::move(grants));
 }
 
-NodeAuthenticator::NodeAuthenticator(const Dependencies& parts, std::string_view root_token)
-    : parts_(parts),
+NodeAuthenticator::NodeAuthenticator(const Dependencies& deps, std::string_view root_token)
+    : deps_(deps),
       root_hash_(root_token.empty() ? "" : hash_token(root_token)),
       root_(std::make_shared<const Caller>(
           "root", std::vector<Caller::Grant>{{Caller::kEveryService, true, 0, "", rights::kAll}})),
@@ -109,12 +109,12 @@ NodeAuthenticator::NodeAuthenticator(const Dependencies& parts, std::string_view
 void NodeAuthenticator::note(std::string_view caller, std::string_view peer,
                              std::string_view action, std::string_view outcome) {
   const bool turned_away = outcome == "401" || outcome == "403" || outcome == "refused";
-  parts_.audit.note({caller, peer, action, outcome, turned_away});
+  deps_.audit.note({caller, peer, action, outcome, turned_away});
 }
 
 // The root token cannot be revoked, so it can save the data even if the meta group is lost.
 Status NodeAuthenticator::may_trust(const Caller& caller) const {
-  if (&caller != root_.get() && parts_.node.requests().refuses_clients()) {
+  if (&caller != root_.get() && deps_.node.requests().refuses_clients()) {
     return Status(Code::kUnavailable,
                   node::Requests::kRightsUnconfirmed + std::string(", or use the root token"));
   }
@@ -122,7 +122,7 @@ Status NodeAuthenticator::may_trust(const Caller& caller) const {
 }
 
 Status NodeAuthenticator::may_change() const {
-  if (parts_.audit.failed()) {
+  if (deps_.audit.failed()) {
     return Status(Code::kUnavailable,
                   "this node cannot write its audit log, so it rejects all changes");
   }
@@ -130,12 +130,11 @@ Status NodeAuthenticator::may_change() const {
 }
 
 void NodeAuthenticator::poll(Instant now) {
-  const node::Group* const replica = parts_.node.group(meta::kMetaGroup);
+  const node::Group* const replica = deps_.node.group(meta::kMetaGroup);
   if (confirmation_ != nullptr && confirmation_->is_answered) {
     const MetaIndexRequest last = *confirmation_;
     const bool is_applied = last.index.has_value() && replica != nullptr &&
-                            replica->applied() >= *last.index &&
-                            parts_.placement.state() != nullptr;
+                            replica->applied() >= *last.index && deps_.placement.state() != nullptr;
     if (is_applied) {
       on_confirmed(last.asked, now);
     }
@@ -143,7 +142,7 @@ void NodeAuthenticator::poll(Instant now) {
       confirmation_.reset();
     }
   }
-  node::Requests& requests = parts_.node.requests();
+  node::Requests& requests = deps_.node.requests();
   if (confirmation_ == nullptr && now >= confirmed_at_ + kConfirmInterval) {
     confirmation_ = std::make_shared<MetaIndexRequest>(MetaIndexRequest{now});
     const std::string nothing = state::encode_ready_query({});
@@ -159,7 +158,7 @@ void NodeAuthenticator::poll(Instant now) {
                      own->index = status.ok() ? std::optional(origin.index) : std::nullopt;
                    });
   }
-  if (parts_.placement.state() != nullptr) {  // until then, the node must be able to join
+  if (deps_.placement.state() != nullptr) {  // until then, the node must be able to join
     requests.serve_clients_until(serves_until_);
   }
 }
@@ -182,15 +181,15 @@ void NodeAuthenticator::on_confirmed(Instant as_of, Instant now) {
 
 const NodeAuthenticator::CachedLogin* NodeAuthenticator::find(Kind kind, const std::string& name) {
   const CachedLogin* const known = load(kind, name);
-  if (known != nullptr && parts_.clock.now() >= serves_until_) {
-    parts_.node.requests().serve_clients_until(serves_until_);  // the first poll may be yet to come
+  if (known != nullptr && deps_.clock.now() >= serves_until_) {
+    deps_.node.requests().serve_clients_until(serves_until_);  // the first poll may be yet to come
     unconfirmed_.try_emplace({kind, name}, *known);
   }
   return known;
 }
 
 const NodeAuthenticator::CachedLogin* NodeAuthenticator::load(Kind kind, const std::string& name) {
-  const meta::State* const state = parts_.placement.state();
+  const meta::State* const state = deps_.placement.state();
   if (state == nullptr) {
     return nullptr;
   }
@@ -221,7 +220,7 @@ bool NodeAuthenticator::is_token(const listener::Credentials& credentials) {
   if (credentials.user != listener::Credentials::kDefaultUser) {
     return credentials.user.empty();
   }
-  return (parts_.placement.state() != nullptr && find(Kind::kUser, credentials.user) == nullptr) ||
+  return (deps_.placement.state() != nullptr && find(Kind::kUser, credentials.user) == nullptr) ||
          admit_token(credentials.secret).ok();
 }
 
@@ -239,8 +238,8 @@ void NodeAuthenticator::admit(const listener::Credentials& credentials, std::str
                               Admitted done) {
   // A stale replica may lack a new user or token, so the client must try another node. A recheck,
   // which has no peer, still fails for good: this replica has known the user before.
-  if (!peer.empty() && parts_.placement.state() != nullptr &&
-      (confirmed_at_ == Instant() || parts_.clock.now() >= confirmed_at_ + kConfirmationLasts)) {
+  if (!peer.empty() && deps_.placement.state() != nullptr &&
+      (confirmed_at_ == Instant() || deps_.clock.now() >= confirmed_at_ + kConfirmationLasts)) {
     done = [this, peer = std::string(peer),
             done = std::move(done)](Result<CallerRef> caller) mutable {
       if (caller.status().code() == Code::kUnauthenticated) {
@@ -253,7 +252,7 @@ void NodeAuthenticator::admit(const listener::Credentials& credentials, std::str
   }
   if (is_token(credentials)) {
     done(admit_token(credentials.secret));
-  } else if (parts_.placement.state() == nullptr) {
+  } else if (deps_.placement.state() == nullptr) {
     done(Status(Code::kUnavailable, "this node does not know the cluster's users yet"));
   } else if (std::max(credentials.user.size(), credentials.secret.size()) >
              NodeAccess::kPasswordBytesMax) {
@@ -273,14 +272,14 @@ Result<CallerRef> NodeAuthenticator::admit_token(std::string_view token) {
   if (!parts) {
     return wrong_credentials();
   }
-  if (parts_.placement.state() == nullptr) {
+  if (deps_.placement.state() == nullptr) {
     return Status(Code::kUnavailable, "this node does not know the cluster's tokens yet");
   }
   const CachedLogin* const known = find(Kind::kToken, std::string(parts->name));
   if (known == nullptr || !equal_in_constant_time(hash_token(parts->secret), known->hash)) {
     return wrong_credentials();
   }
-  if (known->expires_at <= parts_.clock.wall()) {
+  if (known->expires_at <= deps_.clock.wall()) {
     return Status(Code::kUnauthenticated, "the token has expired");
   }
   return known->caller;
@@ -294,7 +293,7 @@ void NodeAuthenticator::admit_user(const listener::Credentials& credentials, std
   const std::string address(peer.substr(0, peer.rfind(':')));
   const auto uncached = uncached_until_.find({address, credentials.user});
   const bool uses_cache = known != nullptr && (uncached == uncached_until_.end() ||
-                                               uncached->second <= parts_.clock.now());
+                                               uncached->second <= deps_.clock.now());
   const auto remembered = verified_.find(fingerprint);
   if (uses_cache && remembered != verified_.end() && remembered->second == hash) {
     done(known->caller);
@@ -319,7 +318,7 @@ void NodeAuthenticator::admit_user(const listener::Credentials& credentials, std
       if (uncached_until_.size() >= kRememberedMax) {
         uncached_until_.clear();
       }
-      uncached_until_[{address, credentials.user}] = parts_.clock.now() + kUncachedAfterRefusal;
+      uncached_until_[{address, credentials.user}] = deps_.clock.now() + kUncachedAfterRefusal;
     }
     return done(too_many_checks());
   }
@@ -342,8 +341,7 @@ void NodeAuthenticator::start_check() {
     }
     end_check(result_of_check(matches));
   };
-  if (parts_.passwords.check(checks_.front().credentials.secret, checks_.front().hash,
-                             on_checked)) {
+  if (deps_.passwords.check(checks_.front().credentials.secret, checks_.front().hash, on_checked)) {
     return;
   }
   // The PasswordWorker has refused the job, because its queue is full of new passwords to hash.

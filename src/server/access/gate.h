@@ -56,7 +56,7 @@ class NodeAuthenticator final : public listener::Authenticator {
     AuditLog& audit;
   };
   // `root_token` is empty if the node has no root token.
-  NodeAuthenticator(const Dependencies& parts, std::string_view root_token);
+  NodeAuthenticator(const Dependencies& deps, std::string_view root_token);
 
   void admit(const listener::Credentials& credentials, std::string_view peer,
              Admitted done) override;
@@ -94,7 +94,7 @@ class NodeAuthenticator final : public listener::Authenticator {
   void end_check(const Result<CallerRef>& result);
   [[nodiscard]] std::string fingerprint_of(const listener::Credentials& credentials) const;
 
-  Dependencies parts_;
+  Dependencies deps_;
   std::string root_hash_;
   CallerRef root_;
   const std::string salt_;                              // for fingerprints; new in each process

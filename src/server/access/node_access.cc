@@ -45,18 +45,18 @@ Status NodeAccess::check_user(std::string_view name, std::string_view password) 
 // implemented as a follower read. Logins are checked against the local replica, so the client can
 // use the new credentials at once.
 void NodeAccess::propose(const meta::Command& command, UniqueFunction<void(Status)> done) {
-  parts_.placement.propose(command,
-                           [this, done = std::move(done)](const meta::Answer& answer) mutable {
-                             if (!answer.ok()) {
-                               return done(answer.status());
-                             }
-                             // This read only waits for the local replica. Ignore its errors,
-                             // because the change is already committed.
-                             list(Kind::kUser, "", {state::Consistency::kFollower, {}},
-                                  [reply = std::move(done)](const Result<AccessPage>&) mutable {
-                                    reply(Status::success());
-                                  });
-                           });
+  deps_.placement.propose(command,
+                          [this, done = std::move(done)](const meta::Answer& answer) mutable {
+                            if (!answer.ok()) {
+                              return done(answer.status());
+                            }
+                            // This read only waits for the local replica. Ignore its errors,
+                            // because the change is already committed.
+                            list(Kind::kUser, "", {state::Consistency::kFollower, {}},
+                                 [reply = std::move(done)](const Result<AccessPage>&) mutable {
+                                   reply(Status::success());
+                                 });
+                          });
 }
 
 void NodeAccess::list(Kind kind, const std::string& after, state::ReadMode mode,
@@ -96,8 +96,8 @@ void NodeAccess::put_user(const std::string& name, const std::string& password,
     return;
   }
   auto shared = std::make_shared<UniqueFunction<void(Status)>>(std::move(done));
-  const bool taken = parts_.passwords.hash(password, [this, shared, principal](
-                                                         const Result<std::string>& hash) mutable {
+  const bool taken = deps_.passwords.hash(password, [this, shared, principal](
+                                                        const Result<std::string>& hash) mutable {
     if (!hash.ok()) {
       (*shared)(hash.status());
       return;
@@ -123,7 +123,7 @@ void NodeAccess::create_token(const std::string& name, const Grants& grants, Dur
   principal.hash = hash_token(secret);
   principal.grants = grants;
   if (ttl > Duration()) {
-    principal.expires_at = parts_.clock.wall() + ttl;
+    principal.expires_at = deps_.clock.wall() + ttl;
   }
   propose(meta::PutPrincipal{principal},
           [token = make_token(name, secret), done = std::move(done)](const Status& status) mutable {
@@ -136,10 +136,10 @@ void NodeAccess::remove(Kind kind, const std::string& name, UniqueFunction<void(
 }
 
 http::AuditHead NodeAccess::audit() {
-  if (parts_.audit == nullptr) {
+  if (deps_.audit == nullptr) {
     return {};
   }
-  return {true, parts_.audit->lines(), parts_.audit->chain()};
+  return {true, deps_.audit->lines(), deps_.audit->chain()};
 }
 
 }  // namespace quorate::server

@@ -28,7 +28,7 @@ class NodeAccess final : public http::AccessAdmin {
     PasswordWorker& passwords;
     const AuditLog* audit = nullptr;
   };
-  explicit NodeAccess(const Dependencies& parts) : parts_(parts), meta_(parts.proposer) {}
+  explicit NodeAccess(const Dependencies& deps) : deps_(deps), meta_(deps.proposer) {}
 
   // Validates the syntax of a user name and the length of a password. An empty password passes,
   // because it means "keep the existing password".
@@ -46,7 +46,7 @@ class NodeAccess final : public http::AccessAdmin {
  private:
   void propose(const meta::Command& command, UniqueFunction<void(Status)> done);
 
-  Dependencies parts_;
+  Dependencies deps_;
   meta::Api meta_;
 };
 

@@ -131,7 +131,7 @@ Status check_not_beyond(const node::CommandId& cutoff, node::Group& group, NodeI
 }  // namespace
 
 uint64_t Backups::cluster() const {
-  const meta::ClusterMap* const map = parts_.placement.map();
+  const meta::ClusterMap* const map = deps_.placement.map();
   if (map == nullptr) {
     return 0;
   }
@@ -149,7 +149,7 @@ void Backups::find_position(bool is_survivor, const Cutoffs& halted,
   if (cluster() == 0) {
     return done(Status(Code::kUnavailable, "this node has not loaded the cluster map yet"));
   }
-  Position position{parts_.node.clock().wall(), std::vector<Index>(parts_.node.groups() + 1)};
+  Position position{deps_.node.clock().wall(), std::vector<Index>(deps_.node.groups() + 1)};
   if (!is_survivor) {
     return ask_index(meta::kMetaGroup, halted,
                      [this, position, halted, done = std::move(done)](Result<Index> index) mutable {
@@ -161,7 +161,7 @@ void Backups::find_position(bool is_survivor, const Cutoffs& halted,
                      });
   }
   for (uint32_t number = 0; number < position.indexes.size(); ++number) {
-    node::Group* const group = parts_.node.group(GroupId(number));
+    node::Group* const group = deps_.node.group(GroupId(number));
     if (group == nullptr || group->raft().last_index().none()) {
       return done(Status(Code::kNotFound, "this node has no data of " +
                                               group_name(GroupId(number)) +
@@ -169,14 +169,14 @@ void Backups::find_position(bool is_survivor, const Cutoffs& halted,
     }
     position.indexes[number] = group->raft().last_index();
     if (const auto cutoff = halted.find(group->id()); cutoff != halted.end()) {
-      if (const Status status = check_not_beyond(cutoff->second, *group, parts_.node.id());
+      if (const Status status = check_not_beyond(cutoff->second, *group, deps_.node.id());
           !status.ok()) {
         return done(status);
       }
       position.indexes[number] = cutoff->second.index;
       const std::vector<NodeId>& voters = group->raft().config().voters;
       position.unchecked.insert(voters.begin(), voters.end());
-      position.unchecked.erase(parts_.node.id());
+      position.unchecked.erase(deps_.node.id());
     }
   }
   done(position);
@@ -198,7 +198,7 @@ void Backups::ask_data_groups(Position position, const Cutoffs& halted,
     }
   }
   const auto all =
-      std::make_shared<FanOut>(FanOut{std::move(position), std::move(done), parts_.node.groups()});
+      std::make_shared<FanOut>(FanOut{std::move(position), std::move(done), deps_.node.groups()});
   const auto finish = [all](Result<Index> meta) {
     if (meta.ok() && *meta != all->position.indexes[0]) {
       meta = Status(Code::kUnavailable, "the cluster's metadata is changing; try again");
@@ -206,7 +206,7 @@ void Backups::ask_data_groups(Position position, const Cutoffs& halted,
     const Status failure = all->failure.ok() ? meta.status() : all->failure;
     all->done(failure.ok() ? Result<Position>(all->position) : Result<Position>(failure));
   };
-  for (uint32_t number = 1; number <= parts_.node.groups(); ++number) {
+  for (uint32_t number = 1; number <= deps_.node.groups(); ++number) {
     ask_index(GroupId(number), halted, [this, all, number, halted, finish](Result<Index> index) {
       all->position.indexes[number] = index.ok() ? *index : Index();
       if (!index.ok()) {
@@ -244,7 +244,7 @@ void Backups::ask_index(GroupId group, const Cutoffs& halted,
     return check_cutoff(halted.at(group), sources_of(group), std::move(done));
   }
   const std::string nothing = state::encode_ready_query({});
-  parts_.node.query(
+  deps_.node.query(
       {.group = group,
        .service = group.none() ? state::ServiceId::kMeta : state::ServiceId::kKv,
        .mode = {},
@@ -276,7 +276,7 @@ std::vector<NodeId> Backups::sources_of(GroupId group) const {
 }
 
 bool Backups::is_down(NodeId node) const {
-  return node != parts_.node.id() && !parts_.node.peers().is_alive(node);
+  return node != deps_.node.id() && !deps_.node.peers().is_alive(node);
 }
 
 std::vector<NodeId> Backups::holders_of(GroupId group) const {
@@ -286,10 +286,10 @@ std::vector<NodeId> Backups::holders_of(GroupId group) const {
       nodes.push_back(node);
     }
   };
-  if (parts_.node.group(group) != nullptr) {
-    add(parts_.node.id());
+  if (deps_.node.group(group) != nullptr) {
+    add(deps_.node.id());
   }
-  const meta::ClusterMap* const map = parts_.placement.map();
+  const meta::ClusterMap* const map = deps_.placement.map();
   if (const meta::Group* const entry = map == nullptr ? nullptr : map->group(group)) {
     std::ranges::for_each(entry->reported.members.voters, add);
     std::ranges::for_each(entry->wanted, add);
@@ -317,10 +317,10 @@ void Backups::read_from(const ReadRequest& read, std::vector<NodeId> nodes, Stat
     read_from(read, std::move(nodes),
               failure.code() == Code::kUnavailable ? failure : result.status(), std::move(done));
   };
-  if (node == parts_.node.id()) {
+  if (node == deps_.node.id()) {
     return on_result(read_here(read));
   }
-  parts_.node.requests().ask(
+  deps_.node.requests().ask(
       node, encode_read(read), kReadTimeout,
       lifetime_.guard([node, on_result = std::move(on_result)](const Status& asked,
                                                                std::string_view answer) mutable {
@@ -375,10 +375,10 @@ Result<std::string> Backups::read_here(const ReadRequest& read) {
   if (backup != backups_.end()) {
     backup->second.ends = now_ + kBackupSilenceMax;
   }
-  node::Group* const group = parts_.node.group(read.group);
+  node::Group* const group = deps_.node.group(read.group);
   if (read.kind == ReadRequest::Kind::kCheck) {
     if (group != nullptr) {
-      RETURN_IF_ERROR(check_not_beyond(*read.cutoff, *group, parts_.node.id()));
+      RETURN_IF_ERROR(check_not_beyond(*read.cutoff, *group, deps_.node.id()));
     }
     return std::string();
   }
@@ -393,7 +393,7 @@ Result<std::string> Backups::read_here(const ReadRequest& read) {
   }
   if (backup == backups_.end() || !backup->second.snapshots.contains(read.group) ||
       backup->second.snapshots[read.group].file == nullptr) {
-    return Status(Code::kNotFound, "node " + std::to_string(parts_.node.id().value()) +
+    return Status(Code::kNotFound, "node " + std::to_string(deps_.node.id().value()) +
                                        " no longer has the snapshots of this backup, because it "
                                        "was restarted or the backup stalled; run a new backup");
   }
@@ -428,7 +428,7 @@ Result<std::string> Backups::open(const ReadRequest& read, node::Group& group) {
           .first->second;
   if (!snapshot.is_open && !awaits_new_snapshot(snapshot, group)) {
     if (!snapshot_index(read.group).none()) {
-      auto file = parts_.node.storage().snapshots().newest(read.group);
+      auto file = deps_.node.storage().snapshots().newest(read.group);
       RETURN_IF_ERROR(file);
       snapshot.file = std::move(*file);
     }
@@ -438,7 +438,7 @@ Result<std::string> Backups::open(const ReadRequest& read, node::Group& group) {
   std::string answer;
   Writer writer(answer);
   writer.boolean(snapshot.is_open);
-  writer.id(parts_.node.id());
+  writer.id(deps_.node.id());
   writer.id(snapshot.file == nullptr ? Index() : snapshot.file->info().index);
   writer.varint(snapshot.file == nullptr ? 0 : snapshot.file->info().bytes);
   return answer;
@@ -448,14 +448,14 @@ Result<std::string> Backups::open(const ReadRequest& read, node::Group& group) {
 // A new snapshot leaves less log to copy, which keeps the backup small and its restore fast. The
 // backup falls back to the existing snapshot if the disk is nearly full or the new snapshot fails.
 bool Backups::awaits_new_snapshot(Snapshot& snapshot, node::Group& group) {
-  const bool is_disk_short = parts_.node.peers().report_of(parts_.node.id()).is_short_of_disk;
+  const bool is_disk_short = deps_.node.peers().report_of(deps_.node.id()).is_short_of_disk;
   if (is_disk_short || snapshot_index(group.id()) >= snapshot.wanted) {
     return false;
   }
   if (group.is_snapshotting()) {
     return true;
   }
-  if (parts_.node.storage().is_snapshotting()) {
+  if (deps_.node.storage().is_snapshotting()) {
     snapshot.give_up_at = now_ + kSnapshotStartTimeout;
   } else if (now_ >= snapshot.give_up_at) {
     return false;
@@ -466,7 +466,7 @@ bool Backups::awaits_new_snapshot(Snapshot& snapshot, node::Group& group) {
 }
 
 Index Backups::snapshot_index(GroupId group) const {
-  for (const wal::SnapshotInfo& info : parts_.node.storage().snapshots().list()) {
+  for (const wal::SnapshotInfo& info : deps_.node.storage().snapshots().list()) {
     if (info.group == group) {
       return info.index;
     }
@@ -484,7 +484,7 @@ Index Backups::readable_end(const ReadRequest& read, node::Group& group) const {
   if (read.cutoff.has_value()) {
     return end;
   }
-  for (const auto& [command, is_confirmed] : parts_.node.replicas().skips()) {
+  for (const auto& [command, is_confirmed] : deps_.node.replicas().skips()) {
     if (!is_confirmed && command.group == read.group && command.index > group.applied()) {
       end = std::min(end, command.index.previous());
     }
@@ -495,7 +495,7 @@ Index Backups::readable_end(const ReadRequest& read, node::Group& group) const {
 Result<std::string> Backups::read_log(const ReadRequest& read, node::Group& group) {
   const Index after(read.from);
   const Index end = readable_end(read, group);
-  const Index compacted = parts_.node.storage().wal().compacted(read.group);
+  const Index compacted = deps_.node.storage().wal().compacted(read.group);
   const std::string entry_name =
       "entry " + std::to_string(after.value() + 1) + " of " + group_name(read.group);
   if (after < compacted) {
@@ -514,7 +514,7 @@ Result<std::string> Backups::read_log(const ReadRequest& read, node::Group& grou
   const Result<raft::Entries> entries =
       group.log().read_range(after.next(), std::min(end, read.through), now_);
   RETURN_IF_ERROR(entries);
-  const bool must_filter = read.cutoff.has_value() || !parts_.node.replicas().skips().empty();
+  const bool must_filter = read.cutoff.has_value() || !deps_.node.replicas().skips().empty();
   std::string page;
   Writer writer(page);
   for (const raft::Entry& entry : *entries) {
@@ -578,8 +578,8 @@ void Backups::poll(Instant now, uint64_t log_bytes_max) {
 // copied. Loads these positions from the local replica. Does nothing while that replica is
 // replaying its log after a restart, because the list of archives may be incomplete.
 void Backups::load_archives() {
-  const meta::State* const catalogue = parts_.placement.state();
-  const node::Group* const group = parts_.node.group(meta::kMetaGroup);
+  const meta::State* const catalogue = deps_.placement.state();
+  const node::Group* const group = deps_.node.group(meta::kMetaGroup);
   if (catalogue == nullptr || catalogue->map().generation == generation_ ||
       (!knows_archives_ && group->applied() < group->raft().commit())) {
     return;
@@ -611,14 +611,14 @@ void Backups::update_readers() {
   }
   // Right after a restart, this node does not know which entries the backup archives have yet to
   // copy. Retain the whole remaining log until it does.
-  for (const GroupId group : knows_archives_ ? std::vector<GroupId>() : parts_.node.group_ids()) {
-    readers.emplace(group, parts_.node.storage().wal().compacted(group));
+  for (const GroupId group : knows_archives_ ? std::vector<GroupId>() : deps_.node.group_ids()) {
+    readers.emplace(group, deps_.node.storage().wal().compacted(group));
   }
   const std::vector<GroupId> lost =
-      parts_.node.storage().retention().set_readers(std::move(readers), log_bytes_max_);
+      deps_.node.storage().retention().set_readers(std::move(readers), log_bytes_max_);
   for (const GroupId group : knows_archives_ ? lost : std::vector<GroupId>()) {
     ++log_drops_;
-    parts_.log.warning(
+    deps_.log.warning(
         "backup", {{"group", group.value()},
                    {"what", log_bytes_max_ == 0
                                 ? "the disk is nearly full, so log entries were dropped before a "
@@ -631,13 +631,13 @@ void Backups::update_readers() {
 void Backups::collect(Metrics& metrics) const {
   set_gauge(metrics, "quorate_backup_log_bytes",
             "Bytes of log that this node keeps only for backups and archivers.",
-            parts_.node.storage().retention().retained_bytes());
+            deps_.node.storage().retention().retained_bytes());
   set_gauge(metrics, "quorate_backup_log_bytes_max", "The limit of quorate_backup_log_bytes.",
             log_bytes_max_);
   set_counter(metrics, "quorate_backup_log_drops_total",
               "Times that this node dropped log entries before a backup or archiver had read them.",
               log_drops_);
-  const Stamp now = parts_.node.clock().wall();
+  const Stamp now = deps_.node.clock().wall();
   for (const auto& [name, archive] : archives_) {
     metrics
         .gauge("quorate_archive_lag_seconds",
@@ -655,11 +655,11 @@ void Backups::collect(Metrics& metrics) const {
 
 void Backups::add_warnings(std::vector<std::string>& warnings) const {
   for (const auto& [name, archive] : archives_) {
-    const int64_t lag_millis = parts_.node.clock().wall().millis() - archive.position.at.millis();
+    const int64_t lag_millis = deps_.node.clock().wall().millis() - archive.position.at.millis();
     bool has_gap = false;
     for (uint32_t number = 0; number < archive.position.indexes.size(); ++number) {
       has_gap |=
-          archive.position.indexes[number] < parts_.node.storage().wal().compacted(GroupId(number));
+          archive.position.indexes[number] < deps_.node.storage().wal().compacted(GroupId(number));
     }
     if (has_gap || lag_millis >= kArchiveLagWarned.millis()) {
       warnings.push_back(
@@ -677,7 +677,7 @@ void Backups::find_revision(GroupId group, UniqueFunction<void(Result<Revision>)
   if (group.none()) {
     return done(Revision());
   }
-  parts_.kv.stats_of(
+  deps_.kv.stats_of(
       group, {}, {},
       [done = std::move(done)](const Result<kv::Usage>& usage, const state::AnswerOrigin&) mutable {
         if (usage.ok()) {
@@ -691,22 +691,22 @@ void Backups::find_revision(GroupId group, UniqueFunction<void(Result<Revision>)
 void Backups::restore(GroupId group, const state::RestoreStep& step, uint8_t level, Done done) {
   // A restore may exceed the memory limit by a margin (the node's reserve). Otherwise the backup of
   // a full cache could not be restored.
-  if (!step.bytes.empty() && parts_.node.is_short_of_memory(state::ServiceId::kKv) &&
-      !parts_.node.has_memory_reserve()) {
+  if (!step.bytes.empty() && deps_.node.is_short_of_memory(state::ServiceId::kKv) &&
+      !deps_.node.has_memory_reserve()) {
     return done(Status(Code::kQuotaExceeded,
                        "the backup does not fit into the memory limit or the disk of a node"));
   }
   const std::string body = state::encode(step);
-  parts_.node.propose({.group = group,
-                       .service = state::ServiceId::kNode,
-                       .session = {},
-                       .body = body,
-                       .level = level},
-                      [done = std::move(done)](const Status& status, std::string_view answer,
-                                               const state::AnswerOrigin&) mutable {
-                        Reader reader(answer);
-                        done(status.ok() ? state::decode_status(reader) : status);
-                      });
+  deps_.node.propose({.group = group,
+                      .service = state::ServiceId::kNode,
+                      .session = {},
+                      .body = body,
+                      .level = level},
+                     [done = std::move(done)](const Status& status, std::string_view answer,
+                                              const state::AnswerOrigin&) mutable {
+                       Reader reader(answer);
+                       done(status.ok() ? state::decode_status(reader) : status);
+                     });
 }
 
 }  // namespace quorate::server

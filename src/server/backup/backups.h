@@ -82,8 +82,8 @@ class Backups {
   using Done = UniqueFunction<void(const Status&)>;
   using Answered = UniqueFunction<void(Result<std::string>)>;
 
-  // The objects in `parts` must outlive this one.
-  explicit Backups(const Dependencies& parts) : parts_(parts), meta_(parts.node) {}
+  // The objects in `deps` must outlive this one.
+  explicit Backups(const Dependencies& deps) : deps_(deps), meta_(deps.node) {}
   Backups(const Backups&) = delete;
   Backups& operator=(const Backups&) = delete;
 
@@ -112,7 +112,7 @@ class Backups {
 
   void collect(Metrics& metrics) const;
   void add_warnings(std::vector<std::string>& warnings) const;
-  [[nodiscard]] const node::Node& node() const { return parts_.node; }
+  [[nodiscard]] const node::Node& node() const { return deps_.node; }
   // The identity of the cluster, or zero while it is unknown.
   [[nodiscard]] uint64_t cluster() const;
 
@@ -150,7 +150,7 @@ class Backups {
   void load_archives();
   void update_readers();
 
-  const Dependencies parts_;
+  const Dependencies deps_;
   meta::Api meta_;
   std::map<uint64_t, Backup> backups_;
   std::map<std::string, Archive> archives_;  // a copy from the local catalogue

@@ -41,16 +41,16 @@ constexpr http::RouteDoc kSlowLogText = {
 
 }  // namespace
 
-Console::Console(const Sampler::Dependencies& parts, env::Timer& timer, http::Admin& admin,
+Console::Console(const Sampler::Dependencies& deps, env::Timer& timer, http::Admin& admin,
                  std::span<const verb::AnyApi> services)
-    : parts_(parts),
+    : deps_(deps),
       timer_(timer),
       admin_(admin),
-      sampler_(parts),
+      sampler_(deps),
       live_(board_),
-      busy_locks_(parts.node, admin, services) {
-  board_.node = parts.node.id();
-  parts_.node.requests().set_answerer(
+      busy_locks_(deps.node, admin, services) {
+  board_.node = deps.node.id();
+  deps_.node.requests().set_query_handler(
       [this](std::string_view question) { return answer(question); });
   run_at({}, &Console::sample);
 }
@@ -91,21 +91,21 @@ void Console::list_slow_commands(const http::Responder& responder) {
     responder.send({.body = body + "\n"});
   };
   const std::string question(1, static_cast<char>(kAsksForSlowLog));
-  add(parts_.node.id(), answer(question));
+  add(deps_.node.id(), answer(question));
   for (const NodeId peer : peers) {
-    parts_.node.requests().ask(peer, question, kSecond,
-                               [add, peer](const Status& status, std::string_view text) {
-                                 add(peer, status.ok() ? text : "");
-                               });
+    deps_.node.requests().ask(peer, question, kSecond,
+                              [add, peer](const Status& status, std::string_view text) {
+                                add(peer, status.ok() ? text : "");
+                              });
   }
 }
 
 // Schedules `step` for the next time that the wall clock is `after_the_second` past a full second.
 // The wall clocks of the nodes agree well enough that their samples then cover the same second.
 void Console::run_at(Duration after_the_second, void (Console::*step)()) {
-  const Duration into = Duration::micros(parts_.clock.wall().micros() % kSecond.micros());
+  const Duration into = Duration::micros(deps_.clock.wall().micros() % kSecond.micros());
   const Duration pause = after_the_second - into;
-  timer_.start(parts_.clock.now() + (pause > Duration() ? pause : pause + kSecond),
+  timer_.start(deps_.clock.now() + (pause > Duration() ? pause : pause + kSecond),
                [this, step] { (this->*step)(); });
 }
 
@@ -117,19 +117,19 @@ void Console::sample() {
 
 void Console::ask() {
   run_at(kPublishAt, &Console::publish);
-  const int64_t second = parts_.clock.wall().millis() / 1'000;
+  const int64_t second = deps_.clock.wall().millis() / 1'000;
   if (peers_.size() > kPeersAskedOften && !live_.is_watched() && second % kRarely != 0) {
     return;
   }
   for (const NodeId peer : peers_) {
-    parts_.node.requests().ask(
-        peer, encode(heard_[peer]), kSecond, [this](const Status& status, std::string_view bytes) {
-          Result<NodeSample> sample =
-              status.ok() ? decode_sample(bytes) : Result<NodeSample>(status);
-          if (sample.ok()) {
-            handle_sample(std::move(*sample));
-          }
-        });
+    deps_.node.requests().ask(peer, encode(heard_[peer]), kSecond,
+                              [this](const Status& status, std::string_view bytes) {
+                                Result<NodeSample> sample =
+                                    status.ok() ? decode_sample(bytes) : Result<NodeSample>(status);
+                                if (sample.ok()) {
+                                  handle_sample(std::move(*sample));
+                                }
+                              });
   }
 }
 
@@ -138,10 +138,10 @@ std::string Console::answer(std::string_view question) const {
     return busy_locks_.answer(question);
   }
   if (question.starts_with(static_cast<char>(kAsksForTransfer))) {
-    return answer_transfer(parts_.node, question);
+    return answer_transfer(deps_.node, question);
   }
   if (question.starts_with(static_cast<char>(kAsksForCache))) {
-    return answer_usage(parts_.node, question);
+    return answer_usage(deps_.node, question);
   }
   if (question.starts_with(static_cast<char>(kAsksForClients)) ||
       question.starts_with(static_cast<char>(kAsksForCursor)) ||
@@ -170,7 +170,7 @@ std::string Console::answer(std::string_view question) const {
   const Result<SampleRequest> asked = decode_question(question);
   NodeSample sample = sampler_.sample();
   (void)admin_.ready(sample.unready);
-  sample.warnings = overload_warnings(parts_.node, parts_.long_commands);
+  sample.warnings = overload_warnings(deps_.node, deps_.long_commands);
   const bool is_same_process = asked.ok() && asked->started == sample.started;
   const uint64_t known = is_same_process ? asked->known : 0;
   for (const Event& event : board_.events.events()) {
@@ -193,15 +193,15 @@ void Console::handle_sample(NodeSample sample) {
       new_events_.push_back(std::move(event));
     }
   }
-  view_.add_sample(std::move(sample), parts_.clock.now());
+  view_.add_sample(std::move(sample), deps_.clock.now());
 }
 
 void Console::publish() {
-  view_.forget_silent(parts_.clock.now());
+  view_.forget_silent(deps_.clock.now());
   const http::ClusterStatus status = admin_.status();
   board_.cluster = status.identity;
   peers_ = live_peers(status);
-  const int64_t second = parts_.clock.wall().millis() / 1'000;
+  const int64_t second = deps_.clock.wall().millis() / 1'000;
   // The traffic history has one point per second, in increasing order. If the clock was set back,
   // add no points until it has caught up.
   if (second > board_.second) {
@@ -219,11 +219,10 @@ void Console::find_events(const http::ClusterStatus& status) {
       {.status = status,
        .lags = lags,
        .incidents = sampler_.incidents(),
-       .list_incidents =
-           [this](EventDetector::Place at) { return list_incidents(parts_.node, at); },
-       .now = parts_.clock.now()});
+       .list_incidents = [this](EventDetector::Place at) { return list_incidents(deps_.node, at); },
+       .now = deps_.clock.now()});
   for (Event& event : events) {
-    new_events_.push_back(board_.events.add(std::move(event), status.node, parts_.clock.wall()));
+    new_events_.push_back(board_.events.add(std::move(event), status.node, deps_.clock.wall()));
   }
 }
 

@@ -31,7 +31,7 @@ class Console {
  public:
   // The references must outlive the Console. Its timers are not cancelled, so the loop must not run
   // after its destruction.
-  Console(const Sampler::Dependencies& parts, env::Timer& timer, http::Admin& admin,
+  Console(const Sampler::Dependencies& deps, env::Timer& timer, http::Admin& admin,
           std::span<const verb::AnyApi> services);
 
   [[nodiscard]] const ClusterView& view() const { return view_; }
@@ -56,7 +56,7 @@ class Console {
   void send_changes(const http::ClusterStatus& status);
   void run_at(Duration after_the_second, void (Console::*step)());
 
-  const Sampler::Dependencies parts_;
+  const Sampler::Dependencies deps_;
   env::Timer& timer_;
   http::Admin& admin_;
   Sampler sampler_;

@@ -175,24 +175,24 @@ std::vector<std::string> overload_warnings(const node::Node& node,
   return warnings;
 }
 
-Sampler::Sampler(const Dependencies& parts)
-    : parts_(parts), started_(parts.clock.wall()), meter_(parts.metrics, parts.router) {
-  sample_.node = parts.node.id();
+Sampler::Sampler(const Dependencies& deps)
+    : deps_(deps), started_(deps.clock.wall()), meter_(deps.metrics, deps.router) {
+  sample_.node = deps.node.id();
 }
 
 void Sampler::collect() {
   sample_ = {};
-  sample_.node = parts_.node.id();
-  sample_.version = parts_.version;
+  sample_.node = deps_.node.id();
+  sample_.version = deps_.version;
   sample_.started = started_;
-  sample_.services = meter_.collect(parts_.clock.now());
+  sample_.services = meter_.collect(deps_.clock.now());
   sample_process();
   sample_services();
   sample_lags();
   sample_.round_trips_ms.clear();
-  for (const NodeId peer : parts_.node.peers().all()) {
-    const std::optional<Duration> trip = parts_.node.peers().distances().measured(peer);
-    if (trip.has_value() && parts_.node.peers().is_alive(peer)) {
+  for (const NodeId peer : deps_.node.peers().all()) {
+    const std::optional<Duration> trip = deps_.node.peers().distances().measured(peer);
+    if (trip.has_value() && deps_.node.peers().is_alive(peer)) {
       sample_.round_trips_ms[peer] = static_cast<uint64_t>(trip->millis());
     }
   }
@@ -201,7 +201,7 @@ void Sampler::collect() {
 void Sampler::sample_process() {
   const os::ProcessUsage usage = os::process_usage();
   const Duration cpu = usage.user + usage.system;
-  const Instant now = parts_.clock.now();
+  const Instant now = deps_.clock.now();
   if (sampled_at_ != Instant() && now > sampled_at_) {
     const int64_t permille = (cpu - cpu_).micros() * 1'000 / (now - sampled_at_).micros();
     sample_.cpu_permille = static_cast<uint32_t>(std::clamp<int64_t>(permille, 0, INT32_MAX));
@@ -209,12 +209,12 @@ void Sampler::sample_process() {
   cpu_ = cpu;
   sampled_at_ = now;
   sample_.memory_bytes = usage.resident_bytes;
-  syncs_.add_sample(parts_.disk.counters().syncs_took);
+  syncs_.add_sample(deps_.disk.counters().syncs_took);
   sample_.sync = Duration::nanos(static_cast<int64_t>(syncs_.recent().quantile(990'000)));
 }
 
 void Sampler::sample_services() {
-  LedGroups led = inspect_led_groups(parts_.node);
+  LedGroups led = inspect_led_groups(deps_.node);
   incidents_ = std::move(led.incidents);
   for (auto& [service, counts] : led.counts) {
     row_of(sample_.services, &ServiceSample::service, service).counts = std::move(counts);
@@ -222,7 +222,7 @@ void Sampler::sample_services() {
 }
 
 void Sampler::sample_lags() {
-  parts_.lag.each([this](GroupId group, NodeId follower, Duration behind) {
+  deps_.lag.each([this](GroupId group, NodeId follower, Duration behind) {
     LagSample& lag = row_of(sample_.lags, &LagSample::follower, follower);
     lag.behind = std::max(lag.behind, behind);
     lag.groups.push_back(group);

@@ -140,7 +140,7 @@ class Sampler {
     const http::Router& router;
     std::string_view version;
   };
-  explicit Sampler(const Dependencies& parts);
+  explicit Sampler(const Dependencies& deps);
 
   // Takes a new sample. NodeSample::events is left for the Console to fill in.
   void collect();
@@ -152,7 +152,7 @@ class Sampler {
   void sample_services();
   void sample_lags();
 
-  Dependencies parts_;
+  Dependencies deps_;
   const Stamp started_;
   TrafficMeter meter_;
   RecentHistogram syncs_;

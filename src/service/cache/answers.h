@@ -69,7 +69,7 @@ struct Entries {
   std::vector<Entry> entries = {};
   static void fields(auto& self, auto& io) { io("entries", self.entries); }
 
-  struct Shown {
+  struct ClientForm {
     std::vector<Entry> entries = {};
     std::vector<std::string_view> missing = {};
     static void fields(auto& self, auto& io) {
@@ -77,8 +77,8 @@ struct Entries {
       io("missing", self.missing);
     }
   };
-  [[nodiscard]] Shown shown() const {
-    Shown shown;
+  [[nodiscard]] ClientForm shown() const {
+    ClientForm shown;
     for (const Entry& entry : entries) {
       if (entry.version != 0) {
         shown.entries.push_back(entry);

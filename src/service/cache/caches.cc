@@ -105,10 +105,10 @@ Caches::Caches(Proposer& proposer)
       keys_(reader_),
       keyspaces_(keys_, reader_),
       homes_(keys_),
-      moves_(keys_, homes_),
-      regions_(proposer, keyspaces_, moves_),
+      migrator_(keys_, homes_),
+      regions_(proposer, keyspaces_, migrator_),
       keyspace_backing_(keys_, regions_),
-      savings_(proposer, regions_, homes_) {
+      flusher_(proposer, regions_, homes_) {
   homes_.set_backing(BackingKind::kKeyspace, keyspace_backing_);
 }
 

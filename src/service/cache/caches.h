@@ -120,7 +120,7 @@ class Caches final : public PolledApi {
     reader_.set_front(front);
     regions_.set_front(front);
     homes_.set_front(front);
-    savings_.set_front(front);
+    flusher_.set_front(front);
   }
   // Sets the backing store for regions of this kind. `backing` must outlive this object.
   void set_backing(BackingKind kind, BackingStore& backing) { homes_.set_backing(kind, backing); }
@@ -161,8 +161,8 @@ class Caches final : public PolledApi {
   void set_gather(Gather gather) { gather_ = std::move(gather); }
   // A write-back region acknowledges a write from memory and saves it later. This makes all such
   // regions save at once, because the node is stopping.
-  void save_all() { savings_.hurry(); }
-  [[nodiscard]] bool is_saved() const { return savings_.is_done(); }
+  void save_all() { flusher_.expedite(); }
+  [[nodiscard]] bool is_saved() const { return flusher_.is_done(); }
   // Looks up a region (a named cache) and passes it to `found`.
   void find_region(std::string_view name, Regions::Found found) {
     regions_.find(name, std::move(found));
@@ -180,15 +180,15 @@ class Caches final : public PolledApi {
   void give_up(uint64_t call) override { waiters_.give_up(call); }
   void poll(Instant now) override {
     waiters_.poll(now);
-    savings_.poll(now);
+    flusher_.poll(now);
   }
   [[nodiscard]] Instant next_poll() const override {
-    return std::min(waiters_.next_poll(), savings_.next_poll());
+    return std::min(waiters_.next_poll(), flusher_.next_poll());
   }
   void on_wait(UniqueFunction<void()> wake) override {
     const auto shared = std::make_shared<UniqueFunction<void()>>(std::move(wake));
     waiters_.on_wait([shared] { (*shared)(); });
-    savings_.on_wait([shared] { (*shared)(); });
+    flusher_.on_wait([shared] { (*shared)(); });
   }
   [[nodiscard]] size_t waiting() const override { return waiters_.waiting(); }
   [[nodiscard]] Waiters& waiters() { return waiters_; }
@@ -206,7 +206,7 @@ class Caches final : public PolledApi {
   // Wraps `done` to detect stale region settings. If a group rejects the request because this node
   // used outdated settings, the wrapper tells regions_ to fetch them again.
   template <class V, class F>
-  Done<V> heeded(const Region& region, F done) {
+  Done<V> checking_region(const Region& region, F done) {
     return [this, keyspace = region.keyspace, alive = waiters_.alive(), done = std::move(done)](
                const Result<typename V::Answer>& answer, const AnswerOrigin& origin) mutable {
       if (!answer.ok() && alive) {
@@ -221,7 +221,7 @@ class Caches final : public PolledApi {
     static_assert(!MayBlock<V>,
                   "V must not block: a call cannot be cancelled during region lookup");
     if (const Region* const here = regions_.find_here(verb.region)) {
-      return serve(verb, Region(*here), options, heeded<V>(*here, std::move(done)));
+      return serve(verb, Region(*here), options, checking_region<V>(*here, std::move(done)));
     }
     // Copy the Caller: the original is valid only until this function returns, and the region
     // lookup may finish later.
@@ -231,7 +231,7 @@ class Caches final : public PolledApi {
                                    const Status& status, const Region& region) mutable {
       options.caller = caller.get();
       if (status.ok()) {
-        serve(*kept, region, options, heeded<V>(region, std::move(done)));
+        serve(*kept, region, options, checking_region<V>(region, std::move(done)));
       } else {
         done(Result<typename V::Answer>(status), AnswerOrigin{});
       }
@@ -307,10 +307,10 @@ class Caches final : public PolledApi {
   kv::Api keys_;
   kv::Keyspaces keyspaces_;
   HomeRegions homes_;
-  RegionMigrator moves_;
+  RegionMigrator migrator_;
   Regions regions_;
   KeyspaceBacking keyspace_backing_;
-  WriteBackFlusher savings_;
+  WriteBackFlusher flusher_;
   Gather gather_;
 };
 

@@ -185,8 +185,8 @@ TEST_F(CachesTest, the_settings_of_a_cache_region_can_be_changed_and_read) {
   const auto created = [](const ConfigureResult& configured) {
     return std::string(configured.created ? "created" : "changed");
   };
-  Configure wishes{.region = "small", .entries_max = 10, .ttl = Duration::seconds(5)};
-  EXPECT_EQ(ask(wishes, created), "created");
+  Configure requested{.region = "small", .entries_max = 10, .ttl = Duration::seconds(5)};
+  EXPECT_EQ(ask(requested, created), "created");
   EXPECT_EQ(ask(Configure{.region = "small", .eviction = coherence::EvictionPolicy::kLru}, created),
             "changed");
   EXPECT_EQ(ask(Info{"small"},
@@ -220,9 +220,9 @@ TEST_F(CachesTest, the_settings_of_a_cache_region_can_be_changed_and_read) {
 
 // A region's values may be stored outside its keyspace, so a write to the keyspace would be lost.
 TEST_F(CachesTest, nothing_is_written_before_the_settings_of_the_region_are_known) {
-  cluster.weather[meta::kMetaGroup] = Status(Code::kUnavailable, "it has no leader");
+  cluster.injected_error[meta::kMetaGroup] = Status(Code::kUnavailable, "it has no leader");
   EXPECT_EQ(put("a", "1"), "unavailable");
-  cluster.weather.clear();
+  cluster.injected_error.clear();
   EXPECT_EQ(put("a", "2"), "1") << "the first version";
 }
 

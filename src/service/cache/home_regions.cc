@@ -50,22 +50,22 @@ HomeRegions::KeyLocationRef HomeRegions::place_of(const Region& region, std::str
       KeyLocation{region, keys_.group_of(region.keyspace, key), std::string(key), timeout});
 }
 
-void HomeRegions::ask(const KeyLocationRef& place, HomeRequest request, Done done) {
-  const Settings& settings = place->region.settings;
-  request.region = place->region.keyspace.value();
-  request.epoch = place->region.epoch();
-  request.key = place->key;
+void HomeRegions::ask(const KeyLocationRef& location, HomeRequest request, Done done) {
+  const Settings& settings = location->region.settings;
+  request.region = location->region.keyspace.value();
+  request.epoch = location->region.epoch();
+  request.key = location->key;
   request.room = {settings.entries_max, settings.bytes_max, settings.eviction};
   std::string body;
   coherence::encode(request, body);
   state::Query query;
-  query.group = place->group;
+  query.group = location->group;
   query.service = ServiceId::kCache;
   query.body = body;
-  query.timeout = place->timeout;
+  query.timeout = location->timeout;
   if (front_ == nullptr) {
     done(Status(Code::kUnavailable, "this node has no cache"), {},
-         AnswerOrigin{place->group, {}, {}, {}});
+         AnswerOrigin{location->group, {}, {}, {}});
     return;
   }
   auto decode = [done = std::move(done)](const Status& status, std::string_view bytes,
@@ -86,28 +86,28 @@ void HomeRegions::ask(const KeyLocationRef& place, HomeRequest request, Done don
 
 // ---- reads --------------------------------------------------------------------------------------
 
-void HomeRegions::get(const KeyLocationRef& place, Done done) {
-  ask(place, {.verb = Step::kGet},
-      [this, place, done = std::move(done)](const Status& status, const HomeAnswer& answer,
-                                            const AnswerOrigin& origin) mutable {
+void HomeRegions::get(const KeyLocationRef& location, Done done) {
+  ask(location, {.verb = Step::kGet},
+      [this, location, done = std::move(done)](const Status& status, const HomeAnswer& answer,
+                                               const AnswerOrigin& origin) mutable {
         const bool is_known = answer.state == Known::kValue || answer.state == Known::kAbsent;
-        if (!status.ok() || is_known || backing_of(place->region) == nullptr) {
+        if (!status.ok() || is_known || backing_of(location->region) == nullptr) {
           done(status, answer, origin);
         } else {
-          load(place, 0, std::move(done));
+          load(location, 0, std::move(done));
         }
       });
 }
 
 // Loads the value from the backing store. The key is first claimed (locked) at the group leader, so
 // that no other node reads or writes it in the store meanwhile.
-void HomeRegions::load(const KeyLocationRef& place, int overtaken, Done done) {
-  if (const Status status = backing_of(place->region)->ready(place->region); !status.ok()) {
-    done(status, {}, AnswerOrigin{place->group, {}, {}, {}});
+void HomeRegions::load(const KeyLocationRef& location, int overtaken, Done done) {
+  if (const Status status = backing_of(location->region)->ready(location->region); !status.ok()) {
+    done(status, {}, AnswerOrigin{location->group, {}, {}, {}});
     return;
   }
-  ask(place, {.verb = Step::kClaim, .ttl = kAccessLease, .waits = true},
-      [this, place, overtaken, done = std::move(done)](
+  ask(location, {.verb = Step::kClaim, .ttl = kAccessLease, .waits = true},
+      [this, location, overtaken, done = std::move(done)](
           const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) mutable {
         if (!status.ok() || !answer.is_done) {
           done(status, answer, origin);
@@ -117,13 +117,13 @@ void HomeRegions::load(const KeyLocationRef& place, int overtaken, Done done) {
         // The leader knows that the key was deleted. Do not read the backing store: with write-back
         // caching, the deletion may not have reached the store yet.
         if (answer.state == Known::kAbsent) {
-          release(place, claim);
+          release(location, claim);
           done(status, {.state = Known::kAbsent}, origin);
           return;
         }
-        backing_of(place->region)
-            ->load({place->region, place->group, place->key, claim},
-                   [this, place, overtaken, claim, origin, alive = lifetime_.observe(),
+        backing_of(location->region)
+            ->load({location->region, location->group, location->key, claim},
+                   [this, location, overtaken, claim, origin, alive = lifetime_.observe(),
                     done = std::move(done)](const Status& loaded,
                                             const BackingStore::Value& value) mutable {
                      if (!alive) {
@@ -131,19 +131,19 @@ void HomeRegions::load(const KeyLocationRef& place, int overtaken, Done done) {
                        return;
                      }
                      if (!loaded.ok() || !value.found) {
-                       release(place, claim);
+                       release(location, claim);
                        if (is_late(loaded, overtaken)) {
-                         return load(place, overtaken + 1, std::move(done));
+                         return load(location, overtaken + 1, std::move(done));
                        }
                        done(outcome_of_load(loaded), {.state = Known::kAbsent}, origin);
                        return;
                      }
                      // Other programs may write to the store, so this copy expires after the
                      // region's TTL.
-                     const Duration ttl = place->region.settings.ttl;
+                     const Duration ttl = location->region.settings.ttl;
                      const bool is_shorter =
                          ttl != Duration() && (value.left == Duration() || ttl < value.left);
-                     keep(place,
+                     keep(location,
                           {.value = value.value,
                            .ttl = is_shorter ? ttl : value.left,
                            .is_loaded = true},
@@ -156,8 +156,9 @@ void HomeRegions::load(const KeyLocationRef& place, int overtaken, Done done) {
 // releases this node's lock (`claim`) on the key. A failure to cache the value is normally reported
 // as success, because readers will find the value in the store. The exception is a failure due to
 // changed region settings, because readers may now use a different store.
-void HomeRegions::keep(const KeyLocationRef& place, const Write& write, uint64_t claim, Done done) {
-  ask(place,
+void HomeRegions::keep(const KeyLocationRef& location, const Write& write, uint64_t claim,
+                       Done done) {
+  ask(location,
       {.verb = Step::kPut,
        .value = write.value,
        .ttl = write.ttl,
@@ -183,41 +184,41 @@ void HomeRegions::keep(const KeyLocationRef& place, const Write& write, uint64_t
 
 // ---- writes -------------------------------------------------------------------------------------
 
-void HomeRegions::write(const KeyLocationRef& place, const Write& write, Done done) {
-  const Settings& settings = place->region.settings;
-  const bool has_store = backing_of(place->region) != nullptr;
+void HomeRegions::write(const KeyLocationRef& location, const Write& write, Done done) {
+  const Settings& settings = location->region.settings;
+  const bool has_store = backing_of(location->region) != nullptr;
   if (has_store && write.condition == HomeRequest::Condition::kAbsent) {
-    create(place, write, std::move(done));
+    create(location, write, std::move(done));
   } else if (has_store && settings.write_back == Duration()) {
-    save(place, write, std::move(done));
+    save(location, write, std::move(done));
   } else if (has_store && write.removes) {
     // A delete must report whether the key had a value. Read the key first, because only the
     // backing store knows that if the key is not cached.
-    get(place,
-        [this, place, write = write, done = std::move(done)](
+    get(location,
+        [this, location, write = write, done = std::move(done)](
             const Status& status, const HomeAnswer& found, const AnswerOrigin& origin) mutable {
           // If the key has no value, there is nothing to delete. But if this is a retry (nonzero
           // `age`), the first attempt may have deleted the value, and only the leader knows that.
           if (!status.ok() || (found.state != Known::kValue && write.once.age == Duration())) {
             done(status, {.is_done = status.ok()}, origin);
           } else {
-            write_home(place, write, std::move(done));
+            write_home(location, write, std::move(done));
           }
         });
   } else {
-    write_home(place, write, std::move(done));
+    write_home(location, write, std::move(done));
   }
 }
 
-void HomeRegions::write_home(const KeyLocationRef& place, const Write& write, Done done) {
-  const bool has_store = backing_of(place->region) != nullptr;
-  ask(place,
+void HomeRegions::write_home(const KeyLocationRef& location, const Write& write, Done done) {
+  const bool has_store = backing_of(location->region) != nullptr;
+  ask(location,
       {.verb = write.removes ? Step::kRemove : Step::kPut,
        .value = write.value,
        .ttl = write.ttl,
        .condition = write.condition,
        .number = write.number,
-       .unsaved_of = has_store ? std::string_view(place->region.name) : std::string_view(),
+       .unsaved_of = has_store ? std::string_view(location->region.name) : std::string_view(),
        .once = write.once},
       std::move(done));
 }
@@ -225,9 +226,9 @@ void HomeRegions::write_home(const KeyLocationRef& place, const Write& write, Do
 // Writes only if the key has no value, neither at the group leader nor in the backing store. The
 // key is claimed (locked) first, so that no other node can write it between the check and the
 // write.
-void HomeRegions::create(const KeyLocationRef& place, const Write& write, Done done) {
-  ask(place, {.verb = Step::kClaim, .ttl = kAccessLease, .waits = true, .once = write.once},
-      [this, place, write = write, value = std::string(write.value), done = std::move(done)](
+void HomeRegions::create(const KeyLocationRef& location, const Write& write, Done done) {
+  ask(location, {.verb = Step::kClaim, .ttl = kAccessLease, .waits = true, .once = write.once},
+      [this, location, write = write, value = std::string(write.value), done = std::move(done)](
           const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) mutable {
         if (is_over(status, answer)) {
           done(status, answer, origin);
@@ -238,113 +239,113 @@ void HomeRegions::create(const KeyLocationRef& place, const Write& write, Done d
         write.value = value;
         // If the leader knows that the key was deleted, the backing store need not be checked.
         if (answer.state == Known::kAbsent) {
-          this->write(place, write, std::move(done));
+          this->write(location, write, std::move(done));
         } else {
-          create_claimed(place, write, std::move(done));
+          create_claimed(location, write, std::move(done));
         }
       });
 }
 
-void HomeRegions::create_claimed(const KeyLocationRef& place, const Write& write, Done done) {
-  backing_of(place->region)
-      ->load({place->region, place->group, place->key, write.number},
-             [this, place, write = write, value = std::string(write.value),
+void HomeRegions::create_claimed(const KeyLocationRef& location, const Write& write, Done done) {
+  backing_of(location->region)
+      ->load({location->region, location->group, location->key, write.number},
+             [this, location, write = write, value = std::string(write.value),
               alive = lifetime_.observe(), done = std::move(done)](
                  const Status& status, const BackingStore::Value& found) mutable {
                if (!alive) {
-                 done(status, {}, AnswerOrigin{place->group, {}, {}, {}});
+                 done(status, {}, AnswerOrigin{location->group, {}, {}, {}});
                  return;
                }
                write.value = value;
                if (status.ok() && !found.found) {
-                 this->write(place, write, std::move(done));
+                 this->write(location, write, std::move(done));
                  return;
                }
-               release(place, write.number);
+               release(location, write.number);
                if (is_late(status, write.overtaken)) {
                  ++write.overtaken;
                  write.condition = HomeRequest::Condition::kAbsent;
-                 return create(place, write, std::move(done));
+                 return create(location, write, std::move(done));
                }
                done(outcome_of_load(status), {.state = Known::kValue},
-                    AnswerOrigin{place->group, {}, {}, {}});
+                    AnswerOrigin{location->group, {}, {}, {}});
              });
 }
 
-void HomeRegions::save(const KeyLocationRef& place, const Write& write, Done done) {
+void HomeRegions::save(const KeyLocationRef& location, const Write& write, Done done) {
   // Fail early if the backing store is unreachable. Otherwise, locking the key below would make all
   // nodes drop their cached copies for a write that cannot succeed.
-  if (const Status status = backing_of(place->region)->ready(place->region); !status.ok()) {
-    done(status, {}, AnswerOrigin{place->group, {}, {}, {}});
+  if (const Status status = backing_of(location->region)->ready(location->region); !status.ok()) {
+    done(status, {}, AnswerOrigin{location->group, {}, {}, {}});
     return;
   }
-  ask(place,
-      {.verb = Step::kSeize,
+  ask(location,
+      {.verb = Step::kForceClaim,
        .ttl = kAccessLease,
        .condition = write.condition,
        .number = write.number,
        .waits = true,
        .once = write.once},
-      [this, place, write = write, value = std::string(write.value), done = std::move(done)](
+      [this, location, write = write, value = std::string(write.value), done = std::move(done)](
           const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) mutable {
         write.value = value;
         if (is_over(status, answer)) {
           done(status, answer, origin);
         } else {
-          save_claimed(place, write, answer.number, std::move(done));
+          save_claimed(location, write, answer.number, std::move(done));
         }
       });
 }
 
-void HomeRegions::save_claimed(const KeyLocationRef& place, const Write& write, uint64_t claim,
+void HomeRegions::save_claimed(const KeyLocationRef& location, const Write& write, uint64_t claim,
                                Done done) {
-  backing_of(place->region)
-      ->save({place->region, place->group, place->key, claim},
+  backing_of(location->region)
+      ->save({location->region, location->group, location->key, claim},
              {!write.removes, write.value, write.ttl},
-             [this, place, write = write, value = std::string(write.value), claim,
+             [this, location, write = write, value = std::string(write.value), claim,
               alive = lifetime_.observe(),
               done = std::move(done)](const Status& status, bool existed) mutable {
                if (!alive) {
-                 done(status, {}, AnswerOrigin{place->group, {}, {}, {}});
+                 done(status, {}, AnswerOrigin{location->group, {}, {}, {}});
                  return;
                }
                write.value = value;
                if (status.ok() && !write.removes) {
-                 keep(place, write, claim, std::move(done));
+                 keep(location, write, claim, std::move(done));
                  return;
                }
                if (is_late(status, write.overtaken)) {
                  ++write.overtaken;
-                 return save_again(place, write, claim, std::move(done));
+                 return save_again(location, write, claim, std::move(done));
                }
                // Unlock the key after a delete or a failed write. After kUnavailable the store is
                // unchanged, so the value that the leader had cached before is still valid. In all
                // other cases the leader drops the key, and the next read loads it from the store.
                const bool is_unchanged = status.code() == Code::kUnavailable;
-               end_claim(place, is_unchanged ? Step::kRestore : Step::kRemove, claim,
+               end_claim(location, is_unchanged ? Step::kRestore : Step::kRemove, claim,
                          status.ok() ? write.once : coherence::WriteId());
                done(status,
                     {.is_done = status.ok(), .number = claim, .count = existed ? uint64_t{1} : 0},
-                    AnswerOrigin{place->group, {}, {}, {}});
+                    AnswerOrigin{location->group, {}, {}, {}});
              });
 }
 
 // Called when the backing store has rejected a write because it has seen a newer fencing number,
 // possibly for another key. If this node still holds its lock (`claim`) on the key, the write is
 // retried with a new number. If the lock is lost, a later access has superseded the write.
-void HomeRegions::save_again(const KeyLocationRef& place, const Write& write, uint64_t claim,
+void HomeRegions::save_again(const KeyLocationRef& location, const Write& write, uint64_t claim,
                              Done done) {
-  ask(place,
-      {.verb = Step::kSeize,
+  ask(location,
+      {.verb = Step::kForceClaim,
        .ttl = kAccessLease,
        .condition = HomeRequest::Condition::kNumber,
        .number = claim,
        .once = write.once},
-      [this, place, write = write, value = std::string(write.value), done = std::move(done)](
+      [this, location, write = write, value = std::string(write.value), done = std::move(done)](
           const Status& status, const HomeAnswer& answer, const AnswerOrigin& origin) mutable {
         write.value = value;
         if (!is_over(status, answer)) {
-          return save_claimed(place, write, answer.number, std::move(done));
+          return save_claimed(location, write, answer.number, std::move(done));
         }
         // The backing store has rejected the write, so it certainly had no effect.
         if (status.ok()) {
@@ -359,17 +360,17 @@ void HomeRegions::save_again(const KeyLocationRef& place, const Write& write, ui
 
 // ---- claims -------------------------------------------------------------------------------------
 
-void HomeRegions::claim(const KeyLocationRef& place, Duration lease, Done done) {
-  ask(place, {.verb = Step::kLoad, .ttl = lease}, std::move(done));
+void HomeRegions::claim(const KeyLocationRef& location, Duration lease, Done done) {
+  ask(location, {.verb = Step::kLoad, .ttl = lease}, std::move(done));
 }
 
-void HomeRegions::release(const KeyLocationRef& place, uint64_t claim) {
-  end_claim(place, Step::kRemove, claim);
+void HomeRegions::release(const KeyLocationRef& location, uint64_t claim) {
+  end_claim(location, Step::kRemove, claim);
 }
 
-void HomeRegions::end_claim(const KeyLocationRef& place, HomeRequest::Verb how, uint64_t claim,
+void HomeRegions::end_claim(const KeyLocationRef& location, HomeRequest::Verb how, uint64_t claim,
                             const coherence::WriteId& once) {
-  ask(place,
+  ask(location,
       {.verb = how, .condition = HomeRequest::Condition::kNumber, .number = claim, .once = once},
       [](const Status&, const HomeAnswer&, const AnswerOrigin&) {});
 }
@@ -391,16 +392,16 @@ void HomeRegions::sweep(const Region& region, const HomeRequest& request, Durati
   all->done = std::move(done);
   // `step` holds only a weak pointer to its own InvalidationSweep, to avoid a reference cycle.
   all->step = [this, weak = std::weak_ptr<InvalidationSweep>(all), verb = request.verb,
-               waits = request.waits](const KeyLocationRef& place) {
-    ask(place, {.verb = verb, .waits = waits},
-        [place, all = weak.lock()](const Status& status, const HomeAnswer& answer,
-                                   const AnswerOrigin& origin) {
+               waits = request.waits](const KeyLocationRef& location) {
+    ask(location, {.verb = verb, .waits = waits},
+        [location, all = weak.lock()](const Status& status, const HomeAnswer& answer,
+                                      const AnswerOrigin& origin) {
           all->count += answer.count;
           if (!status.ok()) {
             all->failure = status;
           }
           if (status.ok() && !answer.is_done) {
-            all->step(place);
+            all->step(location);
           } else if (--all->left == 0) {
             all->done(all->failure, {.is_done = true, .count = all->count}, origin);
           }

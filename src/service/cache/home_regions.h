@@ -61,7 +61,7 @@ class HomeRegions {
 
   [[nodiscard]] KeyLocationRef place_of(const Region& region, std::string_view key,
                                         Duration timeout) const;
-  void get(const KeyLocationRef& place, Done done);
+  void get(const KeyLocationRef& location, Done done);
   struct Write {
     std::string_view value = {};
     Duration ttl = {};  // zero means no expiry
@@ -73,28 +73,28 @@ class HomeRegions {
     int overtaken = 0;       // retries so far because the store had seen a larger fencing number
   };
   // Writes or removes a value. `is_done` in the response says whether the condition held.
-  void write(const KeyLocationRef& place, const Write& write, Done done);
+  void write(const KeyLocationRef& location, const Write& write, Done done);
   // Requests the exclusive right to load a missing value. The request is denied while another
   // client holds that right.
-  void claim(const KeyLocationRef& place, Duration lease, Done done);
-  void release(const KeyLocationRef& place, uint64_t claim);
+  void claim(const KeyLocationRef& location, Duration lease, Done done);
+  void release(const KeyLocationRef& location, uint64_t claim);
   // Makes every group leader drop the cached values whose keys begin with `request.key`. One
   // request (kSweep or kDrain) drops only a limited number, so it is repeated until none are left.
   // The values in the backing store are not deleted.
   void sweep(const Region& region, const HomeRequest& request, Duration timeout, Done done);
 
  private:
-  void ask(const KeyLocationRef& place, HomeRequest request, Done done);
-  void load(const KeyLocationRef& place, int overtaken, Done done);
-  void write_home(const KeyLocationRef& place, const Write& write, Done done);
-  void create(const KeyLocationRef& place, const Write& write, Done done);
-  void create_claimed(const KeyLocationRef& place, const Write& write, Done done);
-  void save(const KeyLocationRef& place, const Write& write, Done done);
-  void save_claimed(const KeyLocationRef& place, const Write& write, uint64_t claim, Done done);
-  void save_again(const KeyLocationRef& place, const Write& write, uint64_t claim, Done done);
-  void end_claim(const KeyLocationRef& place, HomeRequest::Verb how, uint64_t claim,
+  void ask(const KeyLocationRef& location, HomeRequest request, Done done);
+  void load(const KeyLocationRef& location, int overtaken, Done done);
+  void write_home(const KeyLocationRef& location, const Write& write, Done done);
+  void create(const KeyLocationRef& location, const Write& write, Done done);
+  void create_claimed(const KeyLocationRef& location, const Write& write, Done done);
+  void save(const KeyLocationRef& location, const Write& write, Done done);
+  void save_claimed(const KeyLocationRef& location, const Write& write, uint64_t claim, Done done);
+  void save_again(const KeyLocationRef& location, const Write& write, uint64_t claim, Done done);
+  void end_claim(const KeyLocationRef& location, HomeRequest::Verb how, uint64_t claim,
                  const coherence::WriteId& once = {});
-  void keep(const KeyLocationRef& place, const Write& write, uint64_t claim, Done done);
+  void keep(const KeyLocationRef& location, const Write& write, uint64_t claim, Done done);
 
   kv::Api& keys_;
   coherence::CacheFront* front_ = nullptr;

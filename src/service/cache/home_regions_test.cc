@@ -36,8 +36,8 @@ class AtHome : public ::testing::Test {
     });
     return said;
   }
-  std::string configure(const Configure& wishes) {
-    return ask(wishes, [](const ConfigureResult& configured) {
+  std::string configure(const Configure& requested) {
+    return ask(requested, [](const ConfigureResult& configured) {
       return std::string(configured.created ? "created" : "changed");
     });
   }
@@ -70,14 +70,14 @@ class AtHome : public ::testing::Test {
   }
   // The removal may have to wait until values are saved.
   std::string drop(std::string_view region, bool force = false) {
-    const auto said = std::make_shared<std::string>("waits");
+    const auto response = std::make_shared<std::string>("waits");
     node->call(Drop{region, force}, {},
-               [said](const Result<RemoveResult>& answer, const AnswerOrigin&) {
-                 *said = answer.ok() ? "removed" : row_of(answer.status().code()).name;
+               [response](const Result<RemoveResult>& answer, const AnswerOrigin&) {
+                 *response = answer.ok() ? "removed" : row_of(answer.status().code()).name;
                });
     pass(Duration::millis(20));
     front.advance();
-    return *said;
+    return *response;
   }
   void pass(Duration time) {
     cluster.now = cluster.now + time;
@@ -483,11 +483,11 @@ TEST_F(AtHome, a_node_with_outdated_settings_is_refused_once_and_then_refreshes_
 TEST_F(AtHome, any_node_completes_an_interrupted_change_of_settings) {
   const Status down(Code::kUnavailable, "down");
   for (uint32_t group = 1; group <= kv::kGroups; ++group) {
-    cluster.weather[GroupId(group)] = down;
+    cluster.injected_error[GroupId(group)] = down;
   }
   EXPECT_EQ(configure({.region = "default", .backing = BackingKind::kNone}), "unavailable");
   EXPECT_EQ(drop("plain"), "unavailable");
-  cluster.weather.clear();
+  cluster.injected_error.clear();
   node = &far;
   EXPECT_EQ(put("default", "v"), "unavailable");
   EXPECT_EQ(put("default", "v"), "stored");
@@ -536,9 +536,8 @@ TEST_F(AtHome, clients_cannot_raise_the_write_back_fence_or_drop_its_keyspace) {
                         status = written.status();
                       });
   EXPECT_EQ(status.code(), Code::kInvalidArgument);
-  kv::Keyspaces(caches.keys(), cluster).drop("later", [&](const Status& said, const kv::Keyspace&) {
-    status = said;
-  });
+  kv::Keyspaces(caches.keys(), cluster)
+      .drop("later", [&](const Status& response, const kv::Keyspace&) { status = response; });
   EXPECT_EQ(status.code(), Code::kPreconditionFailed);
 }
 

@@ -59,7 +59,7 @@ class TouchedKeys {
   void operator()(const kv::DeleteRange&) { out_.everything = true; }
   void operator()(const kv::DropKeyspace&) { out_.everything = true; }
   void operator()(const kv::Cleanup&) { out_.everything = true; }
-  // Expiry needs no invalidation, because keepable() never lets a value be cached beyond its TTL.
+  // Expiry needs no invalidation, because cacheable() never lets a value be cached beyond its TTL.
   void operator()(const kv::ExpireDue&) {}
   // These commands change no value.
   void operator()(const kv::SweepDeleted&) {}
@@ -98,7 +98,7 @@ void add_touched(std::string_view bytes, TouchedLines& touched) {
   }
 }
 
-std::optional<Cacheable> keepable(const AnyMachine& machine, std::string_view bytes, Stamp now) {
+std::optional<Cacheable> cacheable(const AnyMachine& machine, std::string_view bytes, Stamp now) {
   const kv::State* const state = typed<kv::State>(&machine);
   const Result<kv::Query> query = kv::decode_query(bytes);
   const kv::Get* const get = query.ok() ? std::get_if<kv::Get>(&*query) : nullptr;
@@ -115,6 +115,6 @@ std::optional<Cacheable> keepable(const AnyMachine& machine, std::string_view by
 
 }  // namespace
 
-coherence::CachingRule kv_rule() { return {add_touched, keepable}; }
+coherence::CachingRule kv_rule() { return {add_touched, cacheable}; }
 
 }  // namespace quorate::service::cache

@@ -104,8 +104,8 @@ TEST(kv_invalidation, a_get_is_cached_until_its_key_expires) {
   const auto left = [&](const kv::Query& query) -> int64_t {
     std::string bytes;
     kv::encode(query, bytes);
-    const auto keepable = kv_rule().keepable(*machine, bytes, now + Duration::seconds(1));
-    return keepable.has_value() ? keepable->left.millis() : -1;
+    const auto cacheable = kv_rule().cacheable(*machine, bytes, now + Duration::seconds(1));
+    return cacheable.has_value() ? cacheable->left.millis() : -1;
   };
   EXPECT_EQ(left(kv::Get{.key = "a"}), coherence::Cacheable::kForever.millis());
   EXPECT_EQ(left(kv::Get{.key = "b"}), 4'000);

@@ -52,16 +52,16 @@ bool is_same_server(std::string_view left, std::string_view right) {
 // Validates a change of settings. The backing store of an existing region must not change. Nodes
 // cache the settings, and data groups recognize stale settings only by their id, which an update
 // does not change. So a node could keep using the old store unnoticed.
-Status check_backing(const Configure& wishes, const Settings& before, bool is_new) {
+Status check_backing(const Configure& requested, const Settings& before, bool is_new) {
   if (before.is_leaving) {
     return Status(Code::kPreconditionFailed,
                   "the settings of the region are being removed: repeat 'quorate cache rm' first");
   }
-  const BackingKind backing = wishes.backing.value_or(before.backing);
-  const Duration write_back = wishes.write_back.value_or(before.write_back);
+  const BackingKind backing = requested.backing.value_or(before.backing);
+  const Duration write_back = requested.write_back.value_or(before.write_back);
   const bool moves = backing != before.backing ||
                      (write_back == Duration()) != (before.write_back == Duration()) ||
-                     !is_same_server(wishes.redis.value_or(before.redis), before.redis);
+                     !is_same_server(requested.redis.value_or(before.redis), before.redis);
   if (!is_new && moves) {
     return Status(Code::kPreconditionFailed,
                   "cannot change a region's backing store or Redis server, or turn write_back on "
@@ -70,7 +70,7 @@ Status check_backing(const Configure& wishes, const Settings& before, bool is_ne
   if (backing == BackingKind::kNone && write_back != Duration()) {
     return Status(Code::kInvalidArgument, "'write_back' needs a backing store");
   }
-  const std::string_view redis = wishes.redis.value_or(before.redis);
+  const std::string_view redis = requested.redis.value_or(before.redis);
   if ((backing == BackingKind::kRedis) == redis.empty()) {
     return Status(Code::kInvalidArgument, redis.empty() ? "'redis' must name the server"
                                                         : "'redis' requires 'backing' to be redis");
@@ -81,14 +81,14 @@ Status check_backing(const Configure& wishes, const Settings& before, bool is_ne
   return Status();
 }
 
-void apply_wishes(const Configure& wishes, Settings& settings) {
-  settings.backing = wishes.backing.value_or(settings.backing);
-  settings.redis = wishes.redis.value_or(settings.redis);
-  settings.write_back = wishes.write_back.value_or(settings.write_back);
-  settings.entries_max = wishes.entries_max.value_or(settings.entries_max);
-  settings.bytes_max = wishes.bytes_max.value_or(settings.bytes_max);
-  settings.eviction = wishes.eviction.value_or(settings.eviction);
-  settings.ttl = wishes.ttl.value_or(settings.ttl);
+void apply_update(const Configure& requested, Settings& settings) {
+  settings.backing = requested.backing.value_or(settings.backing);
+  settings.redis = requested.redis.value_or(settings.redis);
+  settings.write_back = requested.write_back.value_or(settings.write_back);
+  settings.entries_max = requested.entries_max.value_or(settings.entries_max);
+  settings.bytes_max = requested.bytes_max.value_or(settings.bytes_max);
+  settings.eviction = requested.eviction.value_or(settings.eviction);
+  settings.ttl = requested.ttl.value_or(settings.ttl);
 }
 
 }  // namespace
@@ -207,7 +207,7 @@ void Regions::refresh(const std::string& name, kv::KeyspaceId keyspace) {
         }
       });
     } else if (status.ok() && region.epoch() != 0 && doubted_.contains(region.keyspace)) {
-      moves_.open(region, [this, region](const Status& opened) {
+      migrator_.open(region, [this, region](const Status& opened) {
         tell_found(region.name, opened.ok() ? opened : recoded(opened, Code::kUnavailable), region);
       });
     } else {
@@ -247,31 +247,31 @@ void Regions::configure(const Configure& verb, Configured done) {
   if (kv::database_named(verb.region) != 0) {
     return done(Status(Code::kInvalidArgument, kNoRegion), false);
   }
-  const auto wishes = std::make_shared<const OwnedVerb<Configure>>(verb);
+  const auto requested = std::make_shared<const OwnedVerb<Configure>>(verb);
   const std::string name(verb.region);
-  keyspaces_.resolve(name, [this, name, wishes, done = std::move(done)](
+  keyspaces_.resolve(name, [this, name, requested, done = std::move(done)](
                                const Status& status, kv::KeyspaceId keyspace) mutable {
     if (status.code() != Code::kNotFound) {
       if (status.ok()) {
-        change(wishes, keyspace, std::move(done));
+        change(requested, keyspace, std::move(done));
       } else {
         done(status, false);
       }
       return;
     }
-    if (const Status refusal = check_backing(**wishes, Settings(), true); !refusal.ok()) {
+    if (const Status refusal = check_backing(**requested, Settings(), true); !refusal.ok()) {
       done(refusal, false);
       return;
     }
     keyspaces_.create({.name = name, .partitions = cluster_.groups()},
-                      [this, wishes, done = std::move(done)](const Status& created,
-                                                             const kv::Keyspace& made) mutable {
+                      [this, requested, done = std::move(done)](const Status& created,
+                                                                const kv::Keyspace& made) mutable {
                         // Another client has just created the keyspace, so start again and use it.
                         if (created.code() == Code::kAlreadyExists) {
-                          return configure(**wishes, std::move(done));
+                          return configure(**requested, std::move(done));
                         }
                         if (created.ok()) {
-                          change(wishes, made.id, std::move(done));
+                          change(requested, made.id, std::move(done));
                         } else {
                           done(created, false);
                         }
@@ -279,26 +279,28 @@ void Regions::configure(const Configure& verb, Configured done) {
   });
 }
 
-void Regions::change(const SettingsUpdate& wishes, kv::KeyspaceId keyspace, Configured done) {
-  fetch(std::string((*wishes)->region), keyspace,
-        [this, wishes, done = std::move(done)](const Status& read, const Region& before) mutable {
-          const bool is_new = before.object == 0;
-          const Status status = read.ok() ? check_backing(**wishes, before.settings, is_new) : read;
-          if (!status.ok()) {
-            return done(status, false);
-          }
-          Settings settings = before.settings;
-          apply_wishes(**wishes, settings);
-          write(before, settings,
-                [this, is_new, done = std::move(done)](const Status& written,
-                                                       const Region& region) mutable {
-                  if (!written.ok() || region.epoch() == 0) {
-                    return done(written, is_new);
-                  }
-                  moves_.open(region, [is_new, done = std::move(done)](
-                                          const Status& opened) mutable { done(opened, is_new); });
-                });
-        });
+void Regions::change(const SettingsUpdate& requested, kv::KeyspaceId keyspace, Configured done) {
+  fetch(
+      std::string((*requested)->region), keyspace,
+      [this, requested, done = std::move(done)](const Status& read, const Region& before) mutable {
+        const bool is_new = before.object == 0;
+        const Status status =
+            read.ok() ? check_backing(**requested, before.settings, is_new) : read;
+        if (!status.ok()) {
+          return done(status, false);
+        }
+        Settings settings = before.settings;
+        apply_update(**requested, settings);
+        write(before, settings,
+              [this, is_new, done = std::move(done)](const Status& written,
+                                                     const Region& region) mutable {
+                if (!written.ok() || region.epoch() == 0) {
+                  return done(written, is_new);
+                }
+                migrator_.open(region, [is_new, done = std::move(done)](
+                                           const Status& opened) mutable { done(opened, is_new); });
+              });
+      });
 }
 
 void Regions::write(const Region& before, const Settings& settings, Found written) {
@@ -403,7 +405,7 @@ void Regions::remove(const Region& region, bool force, Configured done) {
   if (region.epoch() == 0) {
     forget(Status());
   } else {
-    moves_.close(region, force, std::move(forget));
+    migrator_.close(region, force, std::move(forget));
   }
 }
 

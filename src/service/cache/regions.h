@@ -84,9 +84,9 @@ class Regions {
   using Found = UniqueFunction<void(const Status&, const Region&)>;
   using Configured = UniqueFunction<void(const Status&, bool created)>;
 
-  // `cluster`, `keyspaces` and `moves` must outlive this object and every call.
-  Regions(Proposer& cluster, kv::Keyspaces& keyspaces, RegionMigrator& moves)
-      : cluster_(cluster), keyspaces_(keyspaces), moves_(moves), meta_(cluster) {}
+  // `cluster`, `keyspaces` and `migrator` must outlive this object and every call.
+  Regions(Proposer& cluster, kv::Keyspaces& keyspaces, RegionMigrator& migrator)
+      : cluster_(cluster), keyspaces_(keyspaces), migrator_(migrator), meta_(cluster) {}
   Regions(const Regions&) = delete;
   Regions& operator=(const Regions&) = delete;
 
@@ -139,7 +139,7 @@ class Regions {
   void tell_found(const std::string& name, const Status& status, const Region& region);
   void keep(const Region& region);
   using SettingsUpdate = std::shared_ptr<const OwnedVerb<Configure>>;
-  void change(const SettingsUpdate& wishes, kv::KeyspaceId keyspace, Configured done);
+  void change(const SettingsUpdate& requested, kv::KeyspaceId keyspace, Configured done);
   // Stores `settings` if the region's current settings are still those in `before`
   // (compare-and-swap).
   void write(const Region& before, const Settings& settings, Found written);
@@ -148,7 +148,7 @@ class Regions {
   Proposer& cluster_;
   coherence::CacheFront* front_ = nullptr;
   kv::Keyspaces& keyspaces_;
-  RegionMigrator& moves_;
+  RegionMigrator& migrator_;
   meta::Api meta_;
   // The regions looked up so far, by name. Their settings come from the meta group, so the map is
   // cleared when that group's local replica advances beyond the index known_at_.

@@ -35,8 +35,8 @@ void WriteBackFlusher::set_front(coherence::CacheFront& front) {
   });
 }
 
-void WriteBackFlusher::hurry() {
-  hurries_ = true;
+void WriteBackFlusher::expedite() {
+  is_expedited_ = true;
   next_ = Instant();
   if (wake_) {
     wake_();
@@ -75,7 +75,8 @@ void WriteBackFlusher::poll(Instant now) {
 void WriteBackFlusher::save_region(const Region& region) {
   const BackingStore* const backing = homes_.backing_of(region);
   const Stamp now = regions_.now();
-  const Stamp old = hurries_ || region.settings.is_leaving ? now : now - region.settings.write_back;
+  const Stamp old =
+      is_expedited_ || region.settings.is_leaving ? now : now - region.settings.write_back;
   if (backing == nullptr) {
     return;
   }

@@ -25,7 +25,7 @@ class WriteBackFlusher final : public Polled {
 
   void set_front(coherence::CacheFront& front);
   // Called when the node is about to stop. From then on, dirty values are saved without delay.
-  void hurry();
+  void expedite();
   [[nodiscard]] bool is_done() const {
     return front_ == nullptr || (in_flight_.empty() && !front_->store().has_unsaved());
   }
@@ -52,7 +52,7 @@ class WriteBackFlusher final : public Polled {
   // For each cache region, the number of writes to its backing store that are in progress. A region
   // without any has no entry.
   std::map<uint32_t, size_t> in_flight_;
-  bool hurries_ = false;
+  bool is_expedited_ = false;
   ObjectLifetime lifetime_;
 };
 

@@ -85,8 +85,8 @@ struct AcquireResult {
   bool operator==(const AcquireResult&) const = default;
 };
 
-struct ReleaseResult {  // the result of Release
-  uint64_t left = 0;    // how many re-entrant holds, or semaphore permits, the owner still has
+struct ReleaseResult {
+  uint64_t left = 0;  // how many re-entrant holds, or semaphore permits, the owner still has
   static void fields(auto& self, auto& io) { io("left", self.left); }
   bool operator==(const ReleaseResult&) const = default;
 };
@@ -147,18 +147,18 @@ struct WaitStatus {  // the result of the query GetWait
       io("cycle", wait.cycle);
     }
   }
-  struct Shown;
-  [[nodiscard]] Shown shown() const;
+  struct ClientForm;
+  [[nodiscard]] ClientForm shown() const;
   bool operator==(const WaitStatus&) const = default;
 };
-struct WaitStatus::Shown {
+struct WaitStatus::ClientForm {
   const WaitStatus& wait;
   static void fields(auto& self, auto& io) {
     show(self.wait, io);
     io("lease_end", self.wait.lease_end, kLeaseEnd);
   }
 };
-inline WaitStatus::Shown WaitStatus::shown() const { return {*this}; }
+inline WaitStatus::ClientForm WaitStatus::shown() const { return {*this}; }
 
 struct HeartbeatResult {
   struct LeaseStatus {
@@ -317,14 +317,14 @@ struct OwnerDetails {  // the result of the query GetOwner
     io("waits_for", self.waits_for);
     io("broken", self.broken);
   }
-  struct Shown;
-  [[nodiscard]] Shown shown() const;
+  struct ClientForm;
+  [[nodiscard]] ClientForm shown() const;
   bool operator==(const OwnerDetails&) const = default;
 };
 
 // The form of OwnerDetails that clients receive. It differs in two ways: `lease_end` is a top-level
 // field instead of a field of `wait`, and the names of the awaited locks are nested inside `wait`.
-struct OwnerDetails::Shown {
+struct OwnerDetails::ClientForm {
   struct Name {
     std::string_view name = {};
     static void fields(auto& self, auto& io) { io("name", self.name); }
@@ -352,8 +352,8 @@ struct OwnerDetails::Shown {
     io("wait", self.wait);
   }
 };
-inline OwnerDetails::Shown OwnerDetails::shown() const {
-  Shown shown{*this, {wait, {}}};
+inline OwnerDetails::ClientForm OwnerDetails::shown() const {
+  ClientForm shown{*this, {wait, {}}};
   for (const std::string_view name : waits_for) {
     shown.wait.locks.push_back({name});
   }

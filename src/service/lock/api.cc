@@ -436,21 +436,22 @@ void Api::confirm(uint64_t id, AcquireResult granted) {
 
 void Api::heartbeat(const OwnerRef& who, HeartbeatDone done) {
   const GroupId group = group_of(who.domain);
-  HeartbeatBatches& beats = beats_[group];
-  beats.next.push_back({who.domain, std::string(who.owner), std::move(done)});
-  if (beats.asked.empty()) {
-    send_beats(group);
+  HeartbeatBatches& heartbeats = heartbeats_[group];
+  heartbeats.next.push_back({who.domain, std::string(who.owner), std::move(done)});
+  if (heartbeats.asked.empty()) {
+    send_heartbeats(group);
   }
 }
 
-void Api::send_beats(GroupId group) {
-  HeartbeatBatches& beats = beats_[group];
-  const size_t count = std::min(beats.next.size(), limits::kLockHeartbeatOwnersMax);
-  const auto end = beats.next.begin() + static_cast<std::ptrdiff_t>(count);
-  beats.asked.assign(std::make_move_iterator(beats.next.begin()), std::make_move_iterator(end));
-  beats.next.erase(beats.next.begin(), end);
+void Api::send_heartbeats(GroupId group) {
+  HeartbeatBatches& heartbeats = heartbeats_[group];
+  const size_t count = std::min(heartbeats.next.size(), limits::kLockHeartbeatOwnersMax);
+  const auto end = heartbeats.next.begin() + static_cast<std::ptrdiff_t>(count);
+  heartbeats.asked.assign(std::make_move_iterator(heartbeats.next.begin()),
+                          std::make_move_iterator(end));
+  heartbeats.next.erase(heartbeats.next.begin(), end);
   Heartbeat beat;
-  for (const PendingHeartbeat& each : beats.asked) {
+  for (const PendingHeartbeat& each : heartbeats.asked) {
     beat.owners.push_back({each.domain, each.owner});
   }
   std::string body;
@@ -462,33 +463,33 @@ void Api::send_beats(GroupId group) {
                         .timeout = kHeartbeatTimeout + proposer().round_trip() * kHeartbeatTrips},
                        lifetime_.guard([this, group](const Status& status, std::string_view bytes,
                                                      const AnswerOrigin& origin) {
-                         take_beats(group, decoded<Heartbeat::Answer>(status, bytes), origin);
+                         take_heartbeats(group, decoded<Heartbeat::Answer>(status, bytes), origin);
                        }));
 }
 
-void Api::take_beats(GroupId group, const Result<HeartbeatResult>& answer,
-                     const AnswerOrigin& origin) {
-  std::vector<PendingHeartbeat> beats;
-  beats.swap(beats_[group].asked);
-  if (!beats_[group].next.empty()) {
-    send_beats(group);
+void Api::take_heartbeats(GroupId group, const Result<HeartbeatResult>& answer,
+                          const AnswerOrigin& origin) {
+  std::vector<PendingHeartbeat> heartbeats;
+  heartbeats.swap(heartbeats_[group].asked);
+  if (!heartbeats_[group].next.empty()) {
+    send_heartbeats(group);
   }
-  const bool is_whole = answer.ok() && answer->lives.size() == beats.size();
-  for (size_t at = 0; at < beats.size(); ++at) {
+  const bool is_whole = answer.ok() && answer->lives.size() == heartbeats.size();
+  for (size_t at = 0; at < heartbeats.size(); ++at) {
     if (!is_whole) {
       if (answer.ok()) {
-        beats[at].done(
+        heartbeats[at].done(
             Status(Code::kCorrupted, "the heartbeat response does not match the request"), origin);
       } else {
-        beats[at].done(answer.status(), origin);
+        heartbeats[at].done(answer.status(), origin);
       }
       continue;
     }
     const HeartbeatResult::LeaseStatus& life = answer->lives[at];
     if (life.number.none()) {
-      beats[at].done(lost(), origin);
+      heartbeats[at].done(lost(), origin);
     } else {
-      beats[at].done(OwnerLease{life.number, false, life.lease_end, life.broken}, origin);
+      heartbeats[at].done(OwnerLease{life.number, false, life.lease_end, life.broken}, origin);
     }
   }
 }

@@ -145,14 +145,15 @@ class Api final : public verb::Api<State>, private AppliedListener {
   // Restarts the owner's lease. Heartbeats that arrive while a batch is in flight are sent together
   // in the next batch.
   void heartbeat(const OwnerRef& who, HeartbeatDone done);
-  void send_beats(GroupId group);
-  void take_beats(GroupId group, const Result<HeartbeatResult>& answer, const AnswerOrigin& origin);
+  void send_heartbeats(GroupId group);
+  void take_heartbeats(GroupId group, const Result<HeartbeatResult>& answer,
+                       const AnswerOrigin& origin);
 
   UniqueFunction<void()> wake_;
   std::map<uint64_t, Kept> waits_;
   std::map<uint64_t, Kept> leaving_;  // calls abandoned before the group had responded to them
   std::map<GroupId, GroupWaits> groups_;
-  std::map<GroupId, HeartbeatBatches> beats_;
+  std::map<GroupId, HeartbeatBatches> heartbeats_;
   ObjectLifetime lifetime_;
   // The id of the newest wait. Zero means that no wait has started yet, and so this object has not
   // yet registered itself as an AppliedListener.

@@ -109,16 +109,18 @@ TEST_F(LockApiTest, a_wait_is_polled_once_a_second_until_its_replica_is_removed)
 
 TEST_F(LockApiTest, permissions_are_checked_before_anything_is_proposed) {
   const Caller nobody("nobody", {});
-  Status said;
-  const auto keep = [&said](const auto& answer, const AnswerOrigin&) { said = answer.status(); };
+  Status response;
+  const auto keep = [&response](const auto& answer, const AnswerOrigin&) {
+    response = answer.status();
+  };
   (void)api.call(x_for("a"), {.caller = &nobody}, keep);
-  EXPECT_EQ(said.code(), Code::kPermissionDenied);
+  EXPECT_EQ(response.code(), Code::kPermissionDenied);
   EXPECT_EQ(api.waiting(), 0u);
   api.call(Info{.name = "x"}, {.caller = &nobody}, keep);
-  EXPECT_EQ(said.code(), Code::kPermissionDenied);
-  said = {};
+  EXPECT_EQ(response.code(), Code::kPermissionDenied);
+  response = {};
   api.call(Renew{who("a")}, {.caller = &nobody}, keep);
-  EXPECT_EQ(said.code(), Code::kPermissionDenied);
+  EXPECT_EQ(response.code(), Code::kPermissionDenied);
   EXPECT_EQ(group.index, Index());
   EXPECT_EQ(group.queries, 0u);
 }
@@ -183,11 +185,11 @@ TEST_F(LockApiTest, heartbeats_that_arrive_while_one_is_in_flight_are_batched) {
   group.held[0]();
   EXPECT_EQ(said, "a lives, ");
   EXPECT_EQ(group.heartbeats, 2u);
-  group.weather = Status(Code::kUnavailable, "no leader");
+  group.injected_error = Status(Code::kUnavailable, "no leader");
   beat("c");
   group.held[1]();
   EXPECT_EQ(said, "a lives, b unavailable, a unavailable, ");
-  group.weather = {};
+  group.injected_error = {};
   group.held[2]();
   EXPECT_EQ(said, "a lives, b unavailable, a unavailable, c lease_lost, ");
 }
@@ -195,18 +197,18 @@ TEST_F(LockApiTest, heartbeats_that_arrive_while_one_is_in_flight_are_batched) {
 TEST_F(LockApiTest, a_renewal_is_a_heartbeat_and_writes_no_log_entry) {
   (void)wait("a", a);
   const Index before = group.index;
-  OwnerLease said;
-  const auto keep = [&said](const Result<OwnerLease>& owned, const AnswerOrigin&) {
-    said = *owned;
+  OwnerLease response;
+  const auto keep = [&response](const Result<OwnerLease>& owned, const AnswerOrigin&) {
+    response = *owned;
   };
   api.call(Renew{who("a")}, {}, keep);
   const Stamp end = group.now + Duration::millis(6'250);
-  EXPECT_EQ(said, (OwnerLease{OwnerNumber(1), false, end}));
+  EXPECT_EQ(response, (OwnerLease{OwnerNumber(1), false, end}));
   EXPECT_EQ(group.index, before);
   EXPECT_EQ(group.heartbeats, 1u);
   group.now = group.now + Duration::seconds(3);
   api.call(Renew{who("a")}, {}, keep);
-  EXPECT_EQ(said.lease_end, group.now + Duration::seconds(5));
+  EXPECT_EQ(response.lease_end, group.now + Duration::seconds(5));
 }
 
 TEST_F(LockApiTest, a_lagging_replica_does_not_report_a_wait_as_lost) {
@@ -231,10 +233,10 @@ TEST_F(LockApiTest, a_node_without_a_replica_polls_the_leader_when_notified_and_
   EXPECT_EQ(group.queries, 2u);
   release("a");
   group.tell();
-  group.weather = Status(Code::kUnavailable, "no leader");
+  group.injected_error = Status(Code::kUnavailable, "no leader");
   poll(4);
   EXPECT_EQ(b, "");
-  group.weather = {};
+  group.injected_error = {};
   poll(4);
   EXPECT_EQ(b, "token 2");
 }
@@ -304,10 +306,10 @@ TEST_F(LockApiTest, each_way_that_a_wait_can_fail_has_its_own_error) {
 }
 
 TEST_F(LockApiTest, command_errors_and_environment_errors_end_a_wait_at_once) {
-  group.weather = Status(Code::kUnavailable, "no leader");
+  group.injected_error = Status(Code::kUnavailable, "no leader");
   (void)wait("a", a);
   EXPECT_EQ(a, "unavailable: no leader");
-  group.weather = {};
+  group.injected_error = {};
   (void)wait("", b);
   EXPECT_EQ(b, "invalid_argument: 'owner' must not be empty");
   EXPECT_EQ(api.waiting(), 0u);

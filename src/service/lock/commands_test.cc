@@ -93,15 +93,15 @@ std::vector<Answer> answers() {
 }
 
 TEST(lock_codec, commands_round_trip_and_truncation_is_detected) {
-  expect_verbs_to_come_back(commands());
+  expect_verbs_round_trip(commands());
 }
 
 TEST(lock_codec, queries_round_trip_and_truncation_is_detected) {
-  expect_verbs_to_come_back(queries());
+  expect_verbs_round_trip(queries());
 }
 
 TEST(lock_codec, responses_round_trip_and_truncation_is_detected) {
-  expect_answers_to_come_back(answers());
+  expect_answers_round_trip(answers());
 }
 
 TEST(lock_codec, every_field_is_encoded) {

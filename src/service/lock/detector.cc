@@ -14,7 +14,7 @@
 
 namespace quorate::service::lock {
 
-BlockedRequest knot_wait(GroupId group, const WaitEdges& edges) {
+BlockedRequest blocked_request(GroupId group, const WaitEdges& edges) {
   BlockedRequest wait{.group = group,
                       .domain = edges.who.domain,
                       .owner = std::string(edges.who.owner),
@@ -375,7 +375,7 @@ void DeadlockDetector::pick(GroupId group, const State& state, Instant now,
     const bool waits = state.edges_of(ticket, edges);
     if (waits) {
       search.origins.push_back({group, ticket, std::string(edges.who.owner)});
-      search.first.add(knot_wait(group, edges));
+      search.first.add(blocked_request(group, edges));
     }
     return waits;
   };
@@ -484,7 +484,7 @@ void DeadlockDetector::ask(const std::set<std::string>& names) {
 void DeadlockDetector::on_answer(uint64_t number, GroupId group, const Status& status,
                                  std::string_view bytes) {
   --questions_;
-  if (!hear(number, group, status.ok())) {
+  if (!note_response(number, group, status.ok())) {
     return;
   }
   const Answer answer = status.ok() ? read_answer<Answer>(bytes) : Answer(status);
@@ -503,7 +503,7 @@ void DeadlockDetector::on_answer(uint64_t number, GroupId group, const Status& s
   }
 }
 
-bool DeadlockDetector::hear(uint64_t number, GroupId group, bool is_answered) {
+bool DeadlockDetector::note_response(uint64_t number, GroupId group, bool is_answered) {
   GroupLatency& pace = paces_[group];
   if (is_answered) {
     pace.took = now_ - pace.asked;
@@ -549,7 +549,7 @@ void DeadlockDetector::add_graph(GroupId group, const WaitGraphPage& graph) {
       continue;
     }
     search_->edges += wait.size();
-    knot.add(knot_wait(group, wait));
+    knot.add(blocked_request(group, wait));
   }
 }
 
@@ -575,28 +575,28 @@ void DeadlockDetector::confirm(const std::set<std::string>& stuck) {
 void DeadlockDetector::resolve() {
   const std::unique_ptr<DeadlockSearch> search = std::move(search_);
   const std::set<std::string> seemed = search->first.stuck();
-  DeadlockGraph knot = search->first.both(search->second);
-  std::set<std::string> stuck = knot.stuck();
+  DeadlockGraph graph = search->first.both(search->second);
+  std::set<std::string> stuck = graph.stuck();
   const uint64_t found = counts_.found;
   size_t work = 0;
   // The work limit may end this loop early, so it must not always begin with the same origins.
   std::vector<NewWait>& origins = search->origins;
-  if (knot.edges() * origins.size() > kResolvedEdgesMax) {
+  if (graph.edges() * origins.size() > kResolvedEdgesMax) {
     const auto first = static_cast<ptrdiff_t>(mix64(search->number) % origins.size());
     std::ranges::rotate(origins, origins.begin() + first);
   }
   for (const NewWait& origin : origins) {
     const uint64_t found_before = counts_.found;
     while (stuck.contains(origin.owner) && work <= kResolvedEdgesMax) {
-      work += knot.edges();
-      const std::vector<DeadlockGraph::CycleEdge> cycle = knot.cycle_through(origin.owner, stuck);
+      work += graph.edges();
+      const std::vector<DeadlockGraph::CycleEdge> cycle = graph.cycle_through(origin.owner, stuck);
       if (cycle.empty()) {
         break;
       }
       refuse(cycle, origin);
       const BlockedRequest victim = victim_of(cycle);
-      knot.remove(victim);
-      stuck = knot.stuck();
+      graph.remove(victim);
+      stuck = graph.stuck();
     }
     // A search reads the wait-for graph twice: to find deadlocks, and to confirm them. Search again
     // at once if the owner looked deadlocked, but no cycle through the owner was confirmed. The

@@ -94,7 +94,7 @@ struct BlockedRequest {
   bool operator==(const BlockedRequest&) const = default;
 };
 
-[[nodiscard]] BlockedRequest knot_wait(GroupId group, const WaitEdges& edges);
+[[nodiscard]] BlockedRequest blocked_request(GroupId group, const WaitEdges& edges);
 
 class DeadlockGraph {
  public:
@@ -142,7 +142,7 @@ class DeadlockGraph {
 // y are locks. If the cycle spans several domains, each lock is followed by its domain.
 [[nodiscard]] std::string text_of(const std::vector<DeadlockGraph::CycleEdge>& cycle);
 
-class DeadlockDetector final : public Companion, private AppliedListener {
+class DeadlockDetector final : public BackgroundTask, private AppliedListener {
  public:
   struct Options {
     // How long a lock request waits before it is first checked for a deadlock.
@@ -250,7 +250,7 @@ class DeadlockDetector final : public Companion, private AppliedListener {
   void ask(const std::set<std::string>& names);
   void note_cut();
   // Records the response of a group. Returns true if the current search was waiting for it.
-  [[nodiscard]] bool hear(uint64_t search, GroupId group, bool is_answered);
+  [[nodiscard]] bool note_response(uint64_t search, GroupId group, bool is_answered);
   void pass_over_the_slow();
   void on_answer(uint64_t search, GroupId group, const Status& status, std::string_view bytes);
   void add_graph(GroupId group, const WaitGraphPage& graph);

@@ -66,16 +66,16 @@ class Groups final : public NotifyingProposer, public AnswerSink {
   Answer apply(DomainId domain, const Command& command) {
     std::string body;
     write_verb<Command>(command, body);
-    Answer said;
+    Answer response;
     propose({.group = group_of(domain), .service = ServiceId::kLock, .session = {}, .body = body},
             [&](const Status&, std::string_view bytes, const AnswerOrigin&) {
-              said = read_answer<Answer>(bytes);
-              if (const Status* const refusal = std::get_if<Status>(&said)) {
-                said = Status(refusal->code(), refusal->message());
+              response = read_answer<Answer>(bytes);
+              if (const Status* const refusal = std::get_if<Status>(&response)) {
+                response = Status(refusal->code(), refusal->message());
               }
             });
     now = now + Duration::millis(1);
-    return said;
+    return response;
   }
 
   Stamp now = Stamp::from_millis(1'000);
@@ -84,7 +84,7 @@ class Groups final : public NotifyingProposer, public AnswerSink {
   std::set<GroupId> silent;
   std::set<GroupId> keeps;
   bool holds_queries = false;
-  Status weather;
+  Status injected_error;
   std::vector<UniqueFunction<void()>> held;
 
  private:
@@ -96,7 +96,7 @@ class Groups final : public NotifyingProposer, public AnswerSink {
       return;
     }
     ASSERT_TRUE(machine(query.group).query(query.service, query.body, now, answer).ok());
-    done(weather, weather.ok() ? answer : "", {query.group, index_, {}, NodeId(1)});
+    done(injected_error, injected_error.ok() ? answer : "", {query.group, index_, {}, NodeId(1)});
   }
 
   std::vector<std::unique_ptr<GroupMachine>> machines_;
@@ -329,12 +329,12 @@ TEST_F(DetectorTest, a_wait_that_ends_during_a_search_does_not_hide_a_cycle_for_
 }
 
 TEST_F(DetectorTest, a_search_that_gets_no_answer_is_given_up_and_another_follows) {
-  groups.weather = Status(Code::kUnavailable, "no leader");
+  groups.injected_error = Status(Code::kUnavailable, "no leader");
   tie();
   pass({});
   pass(Duration::millis(20));
   EXPECT_EQ(detector.counts().given_up, 1u);
-  groups.weather = {};
+  groups.injected_error = {};
   pass(Duration::millis(499));
   EXPECT_EQ(detector.counts().found, 0u);
   pass(Duration::millis(1));
@@ -513,43 +513,43 @@ BlockedRequest wait_for(std::string owner, uint32_t domain,
 }
 
 TEST(deadlock_graph, an_owner_whose_waits_were_not_read_counts_as_not_blocked) {
-  DeadlockGraph knot;
-  knot.add(wait_for("a", 1, {{"b", 0}}));
-  EXPECT_TRUE(knot.stuck().empty());
-  EXPECT_EQ(knot.blockers(), std::set<std::string>{"b"});
-  knot.add(wait_for("b", 2, {{"a", 0}}));
-  EXPECT_EQ(knot.stuck().size(), 2u);
+  DeadlockGraph graph;
+  graph.add(wait_for("a", 1, {{"b", 0}}));
+  EXPECT_TRUE(graph.stuck().empty());
+  EXPECT_EQ(graph.blockers(), std::set<std::string>{"b"});
+  graph.add(wait_for("b", 2, {{"a", 0}}));
+  EXPECT_EQ(graph.stuck().size(), 2u);
 }
 
 TEST(deadlock_graph, an_owner_that_waits_for_a_cycle_is_blocked_but_not_part_of_it) {
-  DeadlockGraph knot;
-  knot.add(wait_for("a", 1, {{"b", 0}}));
-  knot.add(wait_for("b", 2, {{"a", 0}}));
-  knot.add(wait_for("c", 1, {{"a", 0}}));
-  const std::set<std::string> stuck = knot.stuck();
+  DeadlockGraph graph;
+  graph.add(wait_for("a", 1, {{"b", 0}}));
+  graph.add(wait_for("b", 2, {{"a", 0}}));
+  graph.add(wait_for("c", 1, {{"a", 0}}));
+  const std::set<std::string> stuck = graph.stuck();
   EXPECT_EQ(stuck.size(), 3u);
-  EXPECT_TRUE(knot.cycle_through("c", stuck).empty());
-  EXPECT_EQ(knot.cycle_through("a", stuck).size(), 2u);
+  EXPECT_TRUE(graph.cycle_through("c", stuck).empty());
+  EXPECT_EQ(graph.cycle_through("a", stuck).size(), 2u);
 }
 
 TEST(deadlock_graph, an_owner_with_two_waits_is_unblocked_only_when_both_are_granted) {
-  DeadlockGraph knot;
-  knot.add(wait_for("a", 1, {{"free", 0}}));
-  knot.add(wait_for("a", 2, {{"b", 0}}));
-  knot.add(wait_for("b", 1, {{"a", 0}}));
-  EXPECT_EQ(knot.stuck().size(), 2u);
-  knot.add(wait_for("a", 2, {{"free", 0}}));
-  EXPECT_TRUE(knot.stuck().empty());
+  DeadlockGraph graph;
+  graph.add(wait_for("a", 1, {{"free", 0}}));
+  graph.add(wait_for("a", 2, {{"b", 0}}));
+  graph.add(wait_for("b", 1, {{"a", 0}}));
+  EXPECT_EQ(graph.stuck().size(), 2u);
+  graph.add(wait_for("a", 2, {{"free", 0}}));
+  EXPECT_TRUE(graph.stuck().empty());
 }
 
 TEST(deadlock_graph, the_youngest_wait_is_the_victim_wherever_the_search_starts) {
-  DeadlockGraph knot;
+  DeadlockGraph graph;
   BlockedRequest young = wait_for("b", 2, {{"a", 0}});
   young.since = Stamp::from_millis(5);
-  knot.add(wait_for("a", 1, {{"b", 0}}));
-  knot.add(young);
+  graph.add(wait_for("a", 1, {{"b", 0}}));
+  graph.add(young);
   for (const char* const owner : {"a", "b"}) {
-    EXPECT_EQ(victim_of(knot.cycle_through(owner, knot.stuck())), young);
+    EXPECT_EQ(victim_of(graph.cycle_through(owner, graph.stuck())), young);
   }
 }
 

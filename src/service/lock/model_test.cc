@@ -37,7 +37,7 @@ std::string owner_name(uint64_t number) { return "o" + std::to_string(number); }
 // The locks with the highest numbers are mostly used as semaphores.
 std::string lock_name(uint64_t number) { return "l" + std::to_string(number); }
 
-ModelResult said_of(const Answer& answer) {
+ModelResult summary_text_of(const Answer& answer) {
   if (const AcquireResult* const acquired = std::get_if<AcquireResult>(&answer)) {
     return acquired->granted ? ModelResult::kGranted : ModelResult::kQueued;
   }
@@ -95,7 +95,7 @@ class Game {
 
   // Every token must be larger than all earlier ones, unless the lock was only re-entered.
   void check(const Answer& answer, ModelResult expected, bool is_fresh) {
-    EXPECT_EQ(said_of(answer), expected) << "seed " << seed_ << " index " << index_.value();
+    EXPECT_EQ(summary_text_of(answer), expected) << "seed " << seed_ << " index " << index_.value();
     deadlocks += expected == ModelResult::kDeadlock ? 1 : 0;
     queued += expected == ModelResult::kQueued ? 1 : 0;
     if (expected == ModelResult::kGranted && is_fresh) {

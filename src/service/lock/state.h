@@ -50,7 +50,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   static constexpr bool kScopesLiveTogether = true;  // all locks of a domain are in one group
   static constexpr bool kMayYield = true;            // one release can grant thousands of requests
   using Api = lock::Api;
-  using Companion = lock::DeadlockDetector;
+  using BackgroundTask = lock::DeadlockDetector;
   using Stats = lock::Stats;
 
   // REQUIRES: the command passed check().

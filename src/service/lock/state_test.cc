@@ -160,11 +160,11 @@ class LockScript final : public MachineScript<State> {
       return Stats{};
     }
     if (line.verb == "alive") {
-      Heartbeat beat;
+      Heartbeat heartbeat;
       for (const std::string& owner : line.args) {
-        beat.owners.push_back({domain, owner});
+        heartbeat.owners.push_back({domain, owner});
       }
-      return beat;
+      return heartbeat;
     }
     if (line.verb == "edges") {
       return GetWaitEdges{{line.args.begin(), line.args.end()}};

@@ -123,7 +123,7 @@ struct ProduceResult {
   std::vector<ProducedId> messages = {};
   static void fields(auto& self, auto& io) { io("messages", self.messages); }
 
-  struct Shown {
+  struct ClientForm {
     std::vector<MessageId> ids = {};
     uint64_t known = 0;
     static void fields(auto& self, auto& io) {
@@ -131,8 +131,8 @@ struct ProduceResult {
       io("known", self.known);
     }
   };
-  [[nodiscard]] Shown shown() const {
-    Shown shown;
+  [[nodiscard]] ClientForm shown() const {
+    ClientForm shown;
     for (const ProducedId& place : messages) {
       shown.ids.push_back(place.id);
       if (!place.is_new) {
@@ -184,7 +184,7 @@ struct ConsumeResult {
     return {receipt_of(message), message.id,       message.body,       message.key,
             message.headers,     message.priority, message.deliveries, message.produced_at};
   }
-  struct Shown {
+  struct ClientForm {
     std::vector<Delivery> messages = {};
     Stamp lease_end = {};
     static void fields(auto& self, auto& io) {
@@ -192,8 +192,8 @@ struct ConsumeResult {
       io("lease_end", self.lease_end, kLeaseEnd);
     }
   };
-  [[nodiscard]] Shown shown() const {
-    Shown shown{{}, messages.empty() ? Stamp() : lease_end};
+  [[nodiscard]] ClientForm shown() const {
+    ClientForm shown{{}, messages.empty() ? Stamp() : lease_end};
     for (const MessageView& message : messages) {
       shown.messages.push_back(delivery_of(message));
     }
@@ -230,11 +230,11 @@ struct MoveResult {
 
 struct DropResult {
   static void fields(auto&, auto&) {}
-  struct Shown {
+  struct ClientForm {
     bool removed = true;
     static void fields(auto& self, auto& io) { io("removed", self.removed); }
   };
-  [[nodiscard]] Shown shown() const { return {}; }
+  [[nodiscard]] ClientForm shown() const { return {}; }
   bool operator==(const DropResult&) const = default;
 };
 

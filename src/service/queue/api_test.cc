@@ -34,11 +34,12 @@ class QueueApiTest : public ::testing::Test {
   // REQUIRES: the answer contains no string views, which would dangle.
   template <class V>
   Result<typename V::Answer> call(const V& verb, const CallOptions& options = {}) {
-    Result<typename V::Answer> said = Status(Code::kTimeout, "no answer");
-    api.call(verb, options, [&said](const Result<typename V::Answer>& answer, const AnswerOrigin&) {
-      said = answer;
-    });
-    return said;
+    Result<typename V::Answer> response = Status(Code::kTimeout, "no answer");
+    api.call(verb, options,
+             [&response](const Result<typename V::Answer>& answer, const AnswerOrigin&) {
+               response = answer;
+             });
+    return response;
   }
   void send(std::string_view body) { (void)call(Produce{"q", {{.body = body}}}); }
   uint64_t consume(std::string& said, uint64_t limit = 1, Instant until = kSoon,
@@ -191,12 +192,12 @@ TEST_F(QueueApiTest, a_response_after_the_api_is_destroyed_is_harmless) {
 }
 
 TEST_F(QueueApiTest, a_wait_survives_the_loss_of_the_leader) {
-  group.weather = Status(Code::kUnavailable, "no leader");
+  group.injected_error = Status(Code::kUnavailable, "no leader");
   (void)consume(a);
   (void)consume(b, 1, Instant());
   EXPECT_EQ(b, "unavailable: no leader") << "a client that does not wait gets the error";
   EXPECT_EQ(a, "");
-  group.weather = {};
+  group.injected_error = {};
   send("x");
   Instant now;
   for (int polls = 0; polls < 10; ++polls) {
@@ -208,7 +209,7 @@ TEST_F(QueueApiTest, a_wait_survives_the_loss_of_the_leader) {
 
 TEST_F(QueueApiTest, a_wait_that_never_reaches_the_group_does_not_report_an_empty_queue) {
   send("x");
-  group.weather = Status(Code::kUnavailable, "no leader");
+  group.injected_error = Status(Code::kUnavailable, "no leader");
   (void)consume(a);
   poll(kSoon);
   EXPECT_EQ(a, "unavailable: no leader");

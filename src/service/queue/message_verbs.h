@@ -271,25 +271,25 @@ struct Nack {
   static constexpr Rule kDelay = {
       .text = "Deliver the messages again after this delay (default: no delay).",
       .example = R"("10s")"};
-  static constexpr Rule kUnheard = {.internal = true};
+  static constexpr Rule kUndelivered = {.internal = true};
 
   std::string_view queue = {};
   std::vector<Receipt> receipts = {};
   Duration delay = {};
   // Set by the node if the consumer disconnected before it got the messages. The delivery then does
   // not count towards the delivery limit.
-  bool unheard = false;
+  bool undelivered = false;
   static constexpr void fields(auto& self, auto& io) {
     io("queue", self.queue, kQueueName);
     io("receipts", self.receipts, kReceipts);
     io("delay", self.delay, kDelay);
-    io("unheard", self.unheard, kUnheard);
+    io("unheard", self.undelivered, kUndelivered);
   }
   bool operator==(const Nack&) const = default;
 };
 
 inline Nack Consume::undo(const ConsumeResult& answer) const {
-  Nack nack{.queue = queue, .unheard = true};
+  Nack nack{.queue = queue, .undelivered = true};
   for (const MessageView& message : answer.messages) {
     nack.receipts.push_back(answer.receipt_of(message));
   }

@@ -79,7 +79,7 @@ class Model {
       ++dead;
     }
   }
-  void bury() {
+  void move_to_dead_letters() {
     std::erase_if(living, [](const Entry& entry) { return entry.state == MessageState::kDead; });
   }
 
@@ -203,7 +203,7 @@ class Walk {
       entry->until = now_ + delay;
       entry->delivery = {};
       model_.die_if_worn(*entry, true);
-      model_.bury();
+      model_.move_to_dead_letters();
     } else {
       model_.living.erase(entry);
     }

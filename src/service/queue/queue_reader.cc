@@ -47,8 +47,8 @@ MessageRecord QueueReader::message_of(MessageId id) const {
   return parsed<MessageRecord>(*record);
 }
 
-DeliveryState QueueReader::course_of(MessageId id) const {
-  const auto record = table_.find(key_of(Kind::kCourse, queue_.record.number, id));
+DeliveryState QueueReader::delivery_state_of(MessageId id) const {
+  const auto record = table_.find(key_of(Kind::kDeliveryState, queue_.record.number, id));
   return record.has_value() ? parsed<DeliveryState>(*record) : DeliveryState();
 }
 
@@ -59,9 +59,9 @@ void QueueReader::fetch(MessageRecord& message) const {
 }
 
 MessageView QueueReader::view(MessageId id, MessageRecord message,
-                              const DeliveryState& course) const {
+                              const DeliveryState& delivery_state) const {
   fetch(message);
-  return view_of(id, message, course);
+  return view_of(id, message, delivery_state);
 }
 
 QueueDetails QueueReader::details() const {
@@ -89,9 +89,9 @@ MessagePage QueueReader::peek(const Peek& query) const {
        at.valid() && at.key().starts_with(prefix); at.next()) {
     KeyParts parts;
     MessageRecord message;
-    DeliveryState course;
+    DeliveryState delivery_state;
     const bool is_whole = parse_key(at.key(), parts) &&
-                          (kind == Kind::kDead ? parse_dead(at.record(), course, message)
+                          (kind == Kind::kDead ? parse_dead(at.record(), delivery_state, message)
                                                : parse(at.record(), message));
     ASSERT(is_whole);
     bytes += (at.record().size() + message.spilled.bytes) * queue_.record.settings.partitions;
@@ -100,9 +100,9 @@ MessagePage QueueReader::peek(const Peek& query) const {
       break;
     }
     if (kind != Kind::kDead) {
-      course = course_of(parts.id);
+      delivery_state = delivery_state_of(parts.id);
     }
-    page.messages.push_back(view(parts.id, message, course));
+    page.messages.push_back(view(parts.id, message, delivery_state));
   }
   return page;
 }
@@ -131,9 +131,9 @@ bool QueueReader::copy_messages(MessageId after, ExportPage& page) const {
     const bool is_dead = living.id().none() || (!dead.id().none() && dead.id() < living.id());
     MessageCursor& next = is_dead ? dead : living;
     MessageRecord message;
-    DeliveryState course;
-    const bool is_whole =
-        is_dead ? parse_dead(next.record(), course, message) : parse(next.record(), message);
+    DeliveryState delivery_state;
+    const bool is_whole = is_dead ? parse_dead(next.record(), delivery_state, message)
+                                  : parse(next.record(), message);
     ASSERT(is_whole);
     bytes += next.record().size() + message.spilled.bytes;
     if (page.messages.size() == limits::kBatchItemsMax ||
@@ -141,9 +141,9 @@ bool QueueReader::copy_messages(MessageId after, ExportPage& page) const {
       return false;
     }
     if (!is_dead) {
-      course = course_of(next.id());
+      delivery_state = delivery_state_of(next.id());
     }
-    page.messages.push_back({view(next.id(), message, course), message.expires_at});
+    page.messages.push_back({view(next.id(), message, delivery_state), message.expires_at});
     next.next();
   }
   return true;

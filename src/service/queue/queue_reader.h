@@ -23,12 +23,12 @@ class QueueReader {
 
   // REQUIRES: `id` is a live message.
   [[nodiscard]] MessageRecord message_of(MessageId id) const;
-  [[nodiscard]] DeliveryState course_of(MessageId id) const;
+  [[nodiscard]] DeliveryState delivery_state_of(MessageId id) const;
   // Loads the body of the message if it is stored in the spill, which may read from disk.
   void fetch(MessageRecord& message) const;
   // Returns the message as clients see it, including its body.
   [[nodiscard]] MessageView view(MessageId id, MessageRecord message,
-                                 const DeliveryState& course) const;
+                                 const DeliveryState& delivery_state) const;
 
   [[nodiscard]] QueueDetails details() const;
   [[nodiscard]] MessagePage peek(const Peek& query) const;

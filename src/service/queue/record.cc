@@ -53,7 +53,7 @@ bool parse_key(std::string_view key, KeyParts& parts) {
       parts.name = reader.rest();
       return !parts.name.empty() && parts.name.size() <= limits::kNameBytesMax;
     case Kind::kMessage:
-    case Kind::kCourse:
+    case Kind::kDeliveryState:
     case Kind::kDead:
       parts.queue = reader.id<QueueNumber>();
       parts.id = MessageId(__builtin_bswap64(reader.u64()));
@@ -130,21 +130,22 @@ void decode_spilled(std::string_view bytes, MessageRecord& message) {
   message.body = reader.rest();
 }
 
-std::string encode_death(const DeliveryState& course, Stamp at) {
+std::string encode_death(const DeliveryState& delivery_state, Stamp at) {
   std::string record;
   Writer writer(record);
-  writer.varint(course.deliveries);
+  writer.varint(delivery_state.deliveries);
   writer.stamp(at);
   return record;
 }
 
-MessageView view_of(MessageId id, const MessageRecord& message, const DeliveryState& course) {
+MessageView view_of(MessageId id, const MessageRecord& message,
+                    const DeliveryState& delivery_state) {
   return {.id = id,
-          .state = course.state,
-          .delivery = course.delivery,
-          .deliveries = course.deliveries,
+          .state = delivery_state.state,
+          .delivery = delivery_state.delivery,
+          .deliveries = delivery_state.deliveries,
           .produced_at = message.produced_at,
-          .until = course.until,
+          .until = delivery_state.until,
           .priority = message.priority,
           .key = message.key,
           .headers = decode_headers(message.headers),
@@ -174,9 +175,10 @@ bool parse(std::string_view record, MessageRecord& message) {
          message.priority <= limits::kQueuePriorityMax;
 }
 
-bool parse(std::string_view record, DeliveryState& course) {
-  return read_value(record, course) && !course.is_fresh() && course.state != MessageState::kDead &&
-         (course.state == MessageState::kWaiting || course.until != Stamp::never());
+bool parse(std::string_view record, DeliveryState& delivery_state) {
+  return read_value(record, delivery_state) && !delivery_state.is_fresh() &&
+         delivery_state.state != MessageState::kDead &&
+         (delivery_state.state == MessageState::kWaiting || delivery_state.until != Stamp::never());
 }
 
 bool parse(std::string_view record, QueueRecord& queue) {
@@ -188,11 +190,11 @@ bool parse(std::string_view record, DedupRecord& dedup) {
   return read_value(record, dedup) && dedup.end != Stamp::never();
 }
 
-bool parse_dead(std::string_view record, DeliveryState& course, MessageRecord& message) {
+bool parse_dead(std::string_view record, DeliveryState& delivery_state, MessageRecord& message) {
   Reader reader(record);
-  course.state = MessageState::kDead;
-  course.deliveries = reader.varint();
-  course.until = reader.stamp();
+  delivery_state.state = MessageState::kDead;
+  delivery_state.deliveries = reader.varint();
+  delivery_state.until = reader.stamp();
   return reader.ok() && parse(reader.rest(), message);
 }
 

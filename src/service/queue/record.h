@@ -43,7 +43,7 @@ enum class Kind : char {
   kNumbers = 0,
   kQueue = 1,
   kMessage = 2,
-  kCourse = 3,
+  kDeliveryState = 3,
   kDead = 4,
   kDedup = 5,
   kMark = 6,
@@ -59,7 +59,7 @@ enum class Kind : char {
 
 [[nodiscard]] std::string numbers_key();
 [[nodiscard]] std::string queue_key(std::string_view name);
-// Returns the table key of a message, of its delivery state (kCourse), or of a dead message.
+// Returns the table key of a message, of its delivery state (kDeliveryState), or of a dead message.
 [[nodiscard]] std::string key_of(Kind kind, QueueNumber queue, MessageId id);
 // Returns the table key of a record that is identified by a name: a deduplication id (kDedup), the
 // largest fencing token of a lock (kMark), or the last sequence number of a writer (kWriter).
@@ -144,17 +144,18 @@ struct QueueRecord {
 struct DedupRecord {
   MessageId message = {};
   Stamp end = {};
-  Duration leapt = {};  // total of the clock jumps (ApplyContext::leapt) when `end` was set
+  Duration clock_jumps =
+      {};  // total of the clock jumps (ApplyContext::clock_jumps) when `end` was set
 
   // Returns the end of the deduplication window. If the clock has jumped forward since the record
   // was written, the end moves by the same amount, so that a jump cannot shorten the window.
   [[nodiscard]] Stamp end_at(const ApplyContext& context) const {
-    return end + (context.leapt - leapt);
+    return end + (context.clock_jumps - clock_jumps);
   }
   static void fields(auto& self, auto& io) {
     io("message", self.message);
     io("end", self.end);
-    io("leapt", self.leapt);
+    io("leapt", self.clock_jumps);
   }
   bool operator==(const DedupRecord&) const = default;
 };
@@ -168,20 +169,20 @@ struct DedupRecord {
 // record, the caller appends it.
 [[nodiscard]] std::string encode_head(const MessageRecord& message);
 // Encodes the prefix that turns a message record into the record of a dead message.
-[[nodiscard]] std::string encode_death(const DeliveryState& course, Stamp at);
+[[nodiscard]] std::string encode_death(const DeliveryState& delivery_state, Stamp at);
 
 // These functions parse untrusted snapshot data and return false if it is malformed. Headers are
 // validated separately by are_headers(), to keep ordinary reads cheap.
 [[nodiscard]] bool parse(std::string_view record, MessageRecord& message);
-[[nodiscard]] bool parse(std::string_view record, DeliveryState& course);
+[[nodiscard]] bool parse(std::string_view record, DeliveryState& delivery_state);
 [[nodiscard]] bool parse(std::string_view record, QueueRecord& queue);
 [[nodiscard]] bool parse(std::string_view record, DedupRecord& dedup);
-// Parses the record of a dead message. `course.until` receives the time at which it died.
-[[nodiscard]] bool parse_dead(std::string_view record, DeliveryState& course,
+// Parses the record of a dead message. `delivery_state.until` receives the time at which it died.
+[[nodiscard]] bool parse_dead(std::string_view record, DeliveryState& delivery_state,
                               MessageRecord& message);
 
 [[nodiscard]] MessageView view_of(MessageId id, const MessageRecord& message,
-                                  const DeliveryState& course);
+                                  const DeliveryState& delivery_state);
 
 // REQUIRES: the record comes from the table, so it is well-formed.
 template <class T>

@@ -107,12 +107,13 @@ Status SnapshotParser::parse(std::string_view piece, const OnEntry& on_entry) {
 SpillHandle body_of(std::string_view key, std::string_view record) {
   KeyParts parts;
   MessageRecord message;
-  DeliveryState course;
+  DeliveryState delivery_state;
   if (!parse_key(key, parts)) {
     return {};
   }
-  const bool is_message = (parts.kind == Kind::kMessage && parse(record, message)) ||
-                          (parts.kind == Kind::kDead && parse_dead(record, course, message));
+  const bool is_message =
+      (parts.kind == Kind::kMessage && parse(record, message)) ||
+      (parts.kind == Kind::kDead && parse_dead(record, delivery_state, message));
   return is_message ? message.spilled : SpillHandle();
 }
 

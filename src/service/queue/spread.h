@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-// Spread: routes calls on partitioned queues to the groups that hold the partitions.
+// PartitionRouter: routes calls on partitioned queues to the groups that hold the partitions.
 //
 //   produce                 splits the messages by partition and sends the shares in parallel
 //   ack, nack, extend       likewise, by the message ids in the receipts
@@ -58,9 +58,9 @@ namespace quorate::service::queue {
 }
 
 template <class Api>
-class Spread {
+class PartitionRouter {
  public:
-  Spread(Api& api, Proposer& proposer) : api_(api), proposer_(proposer) {}
+  PartitionRouter(Api& api, Proposer& proposer) : api_(api), proposer_(proposer) {}
 
   // Routes a call to the partitions of its queue. Returns true if it has sent the call and moved
   // from `done`. For a blocking call, `waiting` then holds the id to pass to give_up(). Returns
@@ -146,7 +146,7 @@ class Spread {
 // ---- routing ------------------------------------------------------------------------------------
 
 template <class Api>
-std::optional<uint64_t> Spread<Api>::known_partitions(std::string_view queue) const {
+std::optional<uint64_t> PartitionRouter<Api>::known_partitions(std::string_view queue) const {
   const LocalRead here = proposer_.read_here(api_.group_of(queue), Api::Machine::kService,
                                              {.consistency = Consistency::kEventual, .bound = {}});
   if (const auto* const machine = typed<typename Api::Machine>(here.machine)) {
@@ -160,7 +160,7 @@ std::optional<uint64_t> Spread<Api>::known_partitions(std::string_view queue) co
 }
 
 template <class Api>
-void Spread<Api>::learn(std::string queue, uint64_t partitions) {
+void PartitionRouter<Api>::learn(std::string queue, uint64_t partitions) {
   if (learned_.size() >= limits::kQueuesMax) {
     learned_.clear();
   }
@@ -168,7 +168,7 @@ void Spread<Api>::learn(std::string queue, uint64_t partitions) {
 }
 
 template <class Api>
-typename Spread<Api>::RoundRobin& Spread<Api>::turns_of(std::string_view queue) {
+typename PartitionRouter<Api>::RoundRobin& PartitionRouter<Api>::turns_of(std::string_view queue) {
   const auto found = turns_.find(queue);
   if (found != turns_.end()) {
     return found->second;
@@ -181,8 +181,8 @@ typename Spread<Api>::RoundRobin& Spread<Api>::turns_of(std::string_view queue) 
 
 template <class Api>
 template <class V>
-bool Spread<Api>::try_route(Validated<V> checked, const CallOptions& options, DoneOf<V>& done,
-                            uint64_t& waiting) {
+bool PartitionRouter<Api>::try_route(Validated<V> checked, const CallOptions& options,
+                                     DoneOf<V>& done, uint64_t& waiting) {
   if constexpr (!requires { checked->queue; }) {
     return false;
   } else {
@@ -228,7 +228,7 @@ bool Spread<Api>::try_route(Validated<V> checked, const CallOptions& options, Do
 // Asks the group of partition 0 for the number of partitions, then routes the call.
 template <class Api>
 template <class V>
-void Spread<Api>::ask(const V& verb, const CallOptions& options, DoneOf<V> done) {
+void PartitionRouter<Api>::ask(const V& verb, const CallOptions& options, DoneOf<V> done) {
   const auto kept = api_.keep(verb, options, std::move(done));
   api_.template read_from<Info>(
       api_.group_of(verb.queue), Info{verb.queue},
@@ -254,8 +254,8 @@ void Spread<Api>::ask(const V& verb, const CallOptions& options, DoneOf<V> done)
 
 template <class Api>
 template <class V>
-uint64_t Spread<Api>::call(const V& verb, uint64_t partitions, const CallOptions& options,
-                           DoneOf<V> done) {
+uint64_t PartitionRouter<Api>::call(const V& verb, uint64_t partitions, const CallOptions& options,
+                                    DoneOf<V> done) {
   if (!options.fence.none()) {
     done(Result<typename V::Answer>(no_fence()), AnswerOrigin{});
     return 0;
@@ -283,7 +283,7 @@ uint64_t Spread<Api>::call(const V& verb, uint64_t partitions, const CallOptions
 
 template <class Api>
 template <class V>
-struct Spread<Api>::PartitionRound {
+struct PartitionRouter<Api>::PartitionRound {
   PartitionRound(const V& asked, uint64_t count, const CallOptions& options, DoneOf<V> then)
       : verb(asked),
         partitions(count),
@@ -311,8 +311,8 @@ struct Spread<Api>::PartitionRound {
 
 template <class Api>
 template <class V>
-void Spread<Api>::configure(const V& verb, uint64_t partitions, const CallOptions& options,
-                            DoneOf<V> done) {
+void PartitionRouter<Api>::configure(const V& verb, uint64_t partitions, const CallOptions& options,
+                                     DoneOf<V> done) {
   const uint64_t wanted = verb.partitions.value_or(partitions);
   Status refusal;
   if (wanted > proposer_.groups()) {
@@ -334,8 +334,8 @@ void Spread<Api>::configure(const V& verb, uint64_t partitions, const CallOption
 // after the check, the drop fails and the partitions are reopened with their deduplication ids
 // intact.
 template <class Api>
-void Spread<Api>::remove(const Drop& verb, uint64_t partitions, const CallOptions& options,
-                         DoneOf<Drop> done) {
+void PartitionRouter<Api>::remove(const Drop& verb, uint64_t partitions, const CallOptions& options,
+                                  DoneOf<Drop> done) {
   const Drop first = {.queue = verb.queue, .prepares = true};
   const auto round =
       std::make_shared<PartitionRound<Drop>>(first, partitions, options, std::move(done));
@@ -371,7 +371,7 @@ void Spread<Api>::remove(const Drop& verb, uint64_t partitions, const CallOption
 
 template <class Api>
 template <class V>
-void Spread<Api>::go_round(std::shared_ptr<PartitionRound<V>> round) {
+void PartitionRouter<Api>::go_round(std::shared_ptr<PartitionRound<V>> round) {
   const uint64_t partition = round->partition();
   bool has_key = std::exchange(round->is_first_step, false);
   if constexpr (std::same_as<V, Drop>) {
@@ -494,8 +494,8 @@ inline Status failure_of(const Status& failure, bool is_partly_there) {
 
 template <class Api>
 template <class V>
-void Spread<Api>::read(const V& verb, uint64_t partitions, const CallOptions& options,
-                       DoneOf<V> done) {
+void PartitionRouter<Api>::read(const V& verb, uint64_t partitions, const CallOptions& options,
+                                DoneOf<V> done) {
   struct FanOut {
     OwnedVerb<V> verb;
     DoneOf<V> done;
@@ -543,8 +543,8 @@ void Spread<Api>::read(const V& verb, uint64_t partitions, const CallOptions& op
 
 template <class Api>
 template <class V>
-std::vector<PartitionBatch<V>> Spread<Api>::shares_of(const V& verb, uint64_t partitions,
-                                                      const CallOptions& options) {
+std::vector<PartitionBatch<V>> PartitionRouter<Api>::shares_of(const V& verb, uint64_t partitions,
+                                                               const CallOptions& options) {
   if constexpr (std::same_as<V, Produce>) {
     // Choose a partition for messages without an ordering key. A retry must reach the same
     // partition, so the choice is derived from the request's idempotency key or the message's
@@ -608,7 +608,7 @@ std::vector<PartitionBatch<V>> Spread<Api>::shares_of(const V& verb, uint64_t pa
 
 template <class Api>
 template <class V>
-struct Spread<Api>::SettleFanOut {
+struct PartitionRouter<Api>::SettleFanOut {
   struct PartitionReceipts {
     std::vector<size_t> places = {};
     std::vector<Receipt> receipts = {};
@@ -672,8 +672,8 @@ struct Spread<Api>::SettleFanOut {
 
 template <class Api>
 template <class V>
-void Spread<Api>::send(std::vector<PartitionBatch<V>> shares, uint64_t partitions,
-                       const CallOptions& options, DoneOf<V> done) {
+void PartitionRouter<Api>::send(std::vector<PartitionBatch<V>> shares, uint64_t partitions,
+                                const CallOptions& options, DoneOf<V> done) {
   if (shares.size() == 1) {
     PartitionBatch<V>& share = shares.front();
     const GroupId group = group_of(share.verb.queue, share.partition);
@@ -707,8 +707,8 @@ void Spread<Api>::send(std::vector<PartitionBatch<V>> shares, uint64_t partition
 // ---- consuming ----------------------------------------------------------------------------------
 
 template <class Api>
-uint64_t Spread<Api>::wait(const Consume& verb, uint64_t partitions, const CallOptions& options,
-                           DoneOf<Consume> done) {
+uint64_t PartitionRouter<Api>::wait(const Consume& verb, uint64_t partitions,
+                                    const CallOptions& options, DoneOf<Consume> done) {
   if (api_.waiters().is_full()) {
     done(Result<ConsumeResult>(
              Status(Code::kResourceExhausted, "too many clients are waiting at this node")),
@@ -721,8 +721,8 @@ uint64_t Spread<Api>::wait(const Consume& verb, uint64_t partitions, const CallO
 
 template <class Api>
 template <class Kept>
-std::vector<Waiters::Wait> Spread<Api>::waits_of(const std::shared_ptr<Kept>& kept,
-                                                 uint64_t partitions) {
+std::vector<Waiters::Wait> PartitionRouter<Api>::waits_of(const std::shared_ptr<Kept>& kept,
+                                                          uint64_t partitions) {
   // The timeout of one Consume on one partition. It is long enough for an election. If the group is
   // still unavailable then, the consumer tries the other partitions.
   constexpr Duration kAttemptMax = Duration::seconds(2);
@@ -754,7 +754,7 @@ std::vector<Waiters::Wait> Spread<Api>::waits_of(const std::shared_ptr<Kept>& ke
 
 template <class Api>
 template <class Kept>
-bool Spread<Api>::change(uint64_t wait, const std::shared_ptr<Kept>& kept) {
+bool PartitionRouter<Api>::change(uint64_t wait, const std::shared_ptr<Kept>& kept) {
   const uint64_t partitions = known_partitions(kept->verb->queue).value_or(kept->partitions);
   if (partitions == kept->partitions) {
     return false;

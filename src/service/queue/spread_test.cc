@@ -89,11 +89,12 @@ class QueueSpreadTest : public ::testing::Test {
  protected:
   template <class V>
   Result<typename V::Answer> call(const V& verb, const CallOptions& options = {}) {
-    Result<typename V::Answer> said = Status(Code::kTimeout, "no answer");
-    (void)api.call(
-        verb, options,
-        [&said](const Result<typename V::Answer>& answer, const AnswerOrigin&) { said = answer; });
-    return said;
+    Result<typename V::Answer> response = Status(Code::kTimeout, "no answer");
+    (void)api.call(verb, options,
+                   [&response](const Result<typename V::Answer>& answer, const AnswerOrigin&) {
+                     response = answer;
+                   });
+    return response;
   }
   // Consumes without waiting, and returns the bodies and receipts.
   std::vector<std::pair<std::string, Receipt>> consume_now(uint64_t limit) {
@@ -526,12 +527,12 @@ TEST_F(QueueSpreadTest, one_of_two_concurrent_requests_for_different_partition_c
   Api<State> elsewhere{groups};
   (void)elsewhere.call(Info{"q"}, {}, [](const Result<QueueDetails>&, const AnswerOrigin&) {});
   make();
-  Code said = Code::kOk;
+  Code response = Code::kOk;
   (void)elsewhere.call(Configure{.queue = "q", .partitions = 2}, {},
-                       [&said](const Result<ConfigureResult>& answer, const AnswerOrigin&) {
-                         said = answer.ok() ? Code::kOk : answer.status().code();
+                       [&response](const Result<ConfigureResult>& answer, const AnswerOrigin&) {
+                         response = answer.ok() ? Code::kOk : answer.status().code();
                        });
-  EXPECT_EQ(said, Code::kPreconditionFailed);
+  EXPECT_EQ(response, Code::kPreconditionFailed);
   EXPECT_EQ(call(Info{"q"})->settings.partitions, 3u);
 }
 
@@ -541,12 +542,12 @@ TEST_F(QueueSpreadTest, a_node_without_a_replica_learns_the_partition_count_from
   groups.reads_here = false;
   Api<State> elsewhere{groups};
   const auto send = [&elsewhere](std::string_view queue) {
-    Code said = Code::kTimeout;
+    Code response = Code::kTimeout;
     (void)elsewhere.call(Produce{queue, {{.body = "x"}}}, {},
-                         [&said](const Result<ProduceResult>& answer, const AnswerOrigin&) {
-                           said = answer.ok() ? Code::kOk : answer.status().code();
+                         [&response](const Result<ProduceResult>& answer, const AnswerOrigin&) {
+                           response = answer.ok() ? Code::kOk : answer.status().code();
                          });
-    return said;
+    return response;
   };
   EXPECT_EQ(send("q"), Code::kOk);
   EXPECT_EQ(send("other"), Code::kOk);
@@ -563,12 +564,12 @@ TEST_F(QueueSpreadTest, a_request_with_a_stale_partition_count_can_reuse_its_ide
   groups.reads_here = false;
   Api<State> elsewhere{groups};
   const auto send = [&elsewhere](const CallOptions& options) {
-    Code said = Code::kOk;
+    Code response = Code::kOk;
     (void)elsewhere.call(Produce{"q", {{.body = "x"}}}, options,
-                         [&said](const Result<ProduceResult>& answer, const AnswerOrigin&) {
-                           said = answer.ok() ? Code::kOk : answer.status().code();
+                         [&response](const Result<ProduceResult>& answer, const AnswerOrigin&) {
+                           response = answer.ok() ? Code::kOk : answer.status().code();
                          });
-    return said;
+    return response;
   };
   ASSERT_EQ(send({}), Code::kOk);
   ASSERT_EQ(call(Purge{.queue = "q"})->count, 1u);
@@ -625,12 +626,12 @@ TEST_F(QueueSpreadTest, a_fence_on_a_partitioned_queue_is_refused_even_by_an_out
                        [](const Result<ProduceResult>&, const AnswerOrigin&) {});
   ASSERT_EQ(call(Purge{.queue = "q"})->count, 1u);
   make();
-  Code said = Code::kOk;
+  Code response = Code::kOk;
   (void)elsewhere.call(Produce{"q", {{.body = "x"}}}, {.fence = {{}, "lock", Token(1)}},
-                       [&said](const Result<ProduceResult>& answer, const AnswerOrigin&) {
-                         said = answer.ok() ? Code::kOk : answer.status().code();
+                       [&response](const Result<ProduceResult>& answer, const AnswerOrigin&) {
+                         response = answer.ok() ? Code::kOk : answer.status().code();
                        });
-  EXPECT_EQ(said, Code::kUnavailable);
+  EXPECT_EQ(response, Code::kUnavailable);
   EXPECT_EQ(call(Info{"q"})->counts.waiting, 0u);
 }
 

@@ -303,7 +303,7 @@ Status State::make_room(Queue& queue, const MessageTotals& load) {
     KeyParts parts;
     const bool is_key = parse_key(at.key(), parts);
     ASSERT(is_key);
-    if (reader_of(queue).course_of(parts.id).state != MessageState::kInFlight) {
+    if (reader_of(queue).delivery_state_of(parts.id).state != MessageState::kInFlight) {
       oldest.push_back(parts.id);
       messages_over -= std::min<uint64_t>(messages_over, 1);
       const uint64_t bytes = at.record().size() + parsed<MessageRecord>(at.record()).spilled.bytes;
@@ -336,14 +336,14 @@ ProduceResult::ProducedId State::add_message(Queue& queue, const Produce::Messag
   stored.expires_at = ttl == Duration() ? Stamp::never() : at + ttl;
   stored.headers = headers;
   stored.body = message.body;
-  DeliveryState course;
+  DeliveryState delivery_state;
   if (message.delay != Duration()) {
-    course = {.state = MessageState::kDelayed, .until = at + message.delay};
+    delivery_state = {.state = MessageState::kDelayed, .until = at + message.delay};
   }
-  const MessageId id = add(queue, stored, course);
+  const MessageId id = add(queue, stored, delivery_state);
   ++queue.counts().produced;
   if (!message.dedup.empty()) {
-    remember(queue, message.dedup, {id, at + settings.dedup_window, context.leapt});
+    remember(queue, message.dedup, {id, at + settings.dedup_window, context.clock_jumps});
   }
   return {id, true};
 }
@@ -394,7 +394,7 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
     if (!taken.empty() && bytes > limits::kScanBytesMax) {
       break;
     }
-    const DeliveryState before = reader_of(*queue).course_of(id);
+    const DeliveryState before = reader_of(*queue).delivery_state_of(id);
     ++queue->counts().delivered;
     if (before.deliveries != 0) {
       ++queue->counts().redelivered;
@@ -403,12 +403,12 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
     // from the old cluster cannot match a new delivery.
     queue->record.last_delivery =
         std::max(queue->record.last_delivery, DeliveryNumber(context.token_floor));
-    const DeliveryState course = {.state = MessageState::kInFlight,
-                                  .deliveries = before.deliveries + 1,
-                                  .delivery = ++queue->record.last_delivery,
-                                  .until = delivered.lease_end};
-    change(*queue, id, message, before, course);
-    taken.emplace_back(id, course);
+    const DeliveryState delivery_state = {.state = MessageState::kInFlight,
+                                          .deliveries = before.deliveries + 1,
+                                          .delivery = ++queue->record.last_delivery,
+                                          .until = delivered.lease_end};
+    change(*queue, id, message, before, delivery_state);
+    taken.emplace_back(id, delivery_state);
   }
   queue->counts().expired += expired;
   if (!taken.empty() || expired != 0) {
@@ -417,8 +417,8 @@ Answer State::run(const Consume& command, const ApplyContext& context) {
   }
   const QueueReader reader = reader_of(*queue);
   delivered.messages.reserve(taken.size());
-  for (const auto& [id, course] : taken) {
-    delivered.messages.push_back(reader.view(id, reader.message_of(id), course));
+  for (const auto& [id, delivery_state] : taken) {
+    delivered.messages.push_back(reader.view(id, reader.message_of(id), delivery_state));
   }
   return delivered;
 }
@@ -429,9 +429,9 @@ Answer State::settle_all(std::string_view name, const std::vector<Receipt>& rece
   Queue* const queue = find(name);
   SettleResult settled;
   for (const Receipt& receipt : receipts) {
-    if (const std::optional<DeliveryState> course = course_by(queue, receipt)) {
+    if (const std::optional<DeliveryState> delivery_state = delivery_state_by(queue, receipt)) {
       ++settled.done;
-      action(*queue, receipt.message, *course);
+      action(*queue, receipt.message, *delivery_state);
     } else {
       settled.stale.push_back(receipt);
     }
@@ -445,27 +445,27 @@ Answer State::settle_all(std::string_view name, const std::vector<Receipt>& rece
 
 Answer State::run(const Ack& command, const ApplyContext&) {
   return settle_all(command.queue, command.receipts,
-                    [this](Queue& queue, MessageId id, const DeliveryState& course) {
+                    [this](Queue& queue, MessageId id, const DeliveryState& delivery_state) {
                       ++queue.counts().acknowledged;
-                      remove(queue, id, course);
+                      remove(queue, id, delivery_state);
                     });
 }
 
 Answer State::run(const Nack& command, const ApplyContext& context) {
-  return settle_all(
-      command.queue, command.receipts,
-      [&](Queue& queue, MessageId id, const DeliveryState& before) {
-        DeliveryState course{.deliveries = before.deliveries - (command.unheard ? 1 : 0)};
-        if (command.delay != Duration()) {
-          course.state = MessageState::kDelayed;
-          course.until = context.at + command.delay;
-        }
-        if (command.unheard) {
-          change(queue, id, course);
-        } else {
-          give_back(queue, id, course, context.at);
-        }
-      });
+  return settle_all(command.queue, command.receipts,
+                    [&](Queue& queue, MessageId id, const DeliveryState& before) {
+                      DeliveryState delivery_state{.deliveries = before.deliveries -
+                                                                 (command.undelivered ? 1 : 0)};
+                      if (command.delay != Duration()) {
+                        delivery_state.state = MessageState::kDelayed;
+                        delivery_state.until = context.at + command.delay;
+                      }
+                      if (command.undelivered) {
+                        change(queue, id, delivery_state);
+                      } else {
+                        give_back(queue, id, delivery_state, context.at);
+                      }
+                    });
 }
 
 Answer State::run(const Extend& command, const ApplyContext& context) {
@@ -475,12 +475,12 @@ Answer State::run(const Extend& command, const ApplyContext& context) {
                              : found->record.settings.lease;
   const Stamp end = context.at + lease;
   Answer answer = settle_all(command.queue, command.receipts,
-                             [&](Queue& queue, MessageId id, DeliveryState course) {
+                             [&](Queue& queue, MessageId id, DeliveryState delivery_state) {
                                // An expired lease can still be extended, unless the message has
                                // been delivered again.
-                               course.state = MessageState::kInFlight;
-                               course.until = end;
-                               change(queue, id, course);
+                               delivery_state.state = MessageState::kInFlight;
+                               delivery_state.until = end;
+                               change(queue, id, delivery_state);
                              });
   if (SettleResult* const settled = std::get_if<SettleResult>(&answer)) {
     settled->lease_end = end;
@@ -537,10 +537,10 @@ Answer State::run(const Purge& command, const ApplyContext&) {
        first_of(*queue, is_dead ? Kind::kDead : Kind::kMessage, moved.through, moved.more)) {
     ++moved.count;
     if (is_dead) {
-      DeliveryState course;
+      DeliveryState delivery_state;
       MessageRecord message;
       const std::string record = take_out_dead(*queue, id);
-      (void)parse_dead(record, course, message);
+      (void)parse_dead(record, delivery_state, message);
       remove_body(message.spilled);
     } else {
       remove(*queue, id);
@@ -563,10 +563,10 @@ Answer State::run(const Redrive& command, const ApplyContext& context) {
       moved.more = true;
       break;
     }
-    DeliveryState course;
+    DeliveryState delivery_state;
     MessageRecord message;
     const std::string record = take_out_dead(*queue, id);
-    (void)parse_dead(record, course, message);
+    (void)parse_dead(record, delivery_state, message);
     bytes += message.body_bytes();
     reader_of(*queue).fetch(message);
     const SpillHandle before = std::exchange(message.spilled, {});
@@ -616,17 +616,17 @@ void State::remove_body(const SpillHandle& body) {
   }
 }
 
-MessageId State::add(Queue& queue, MessageRecord message, const DeliveryState& course) {
+MessageId State::add(Queue& queue, MessageRecord message, const DeliveryState& delivery_state) {
   const MessageId id = queue.record.take_number();
   stand_in_line(queue, id, message.key);
-  enter(queue, id, message, course);
+  enter(queue, id, message, delivery_state);
   store_body(message);
   const std::string head = encode_head(message);
   queue.living_bytes += head.size() + message.body_bytes();
   queue.counts().bytes += head.size() + message.body_bytes();
   table_.put(table_.locate(key_of(Kind::kMessage, queue.record.number, id)), {head, message.body});
-  if (!course.is_fresh()) {
-    table_.put(key_of(Kind::kCourse, queue.record.number, id), encoded(course));
+  if (!delivery_state.is_fresh()) {
+    table_.put(key_of(Kind::kDeliveryState, queue.record.number, id), encoded(delivery_state));
   }
   return id;
 }
@@ -634,9 +634,9 @@ MessageId State::add(Queue& queue, MessageRecord message, const DeliveryState& c
 // enter() adds a message to the queue's counts and indexes, and leave() removes it. Neither writes
 // to the table, so views into the table stay valid.
 void State::enter(Queue& queue, MessageId id, const MessageRecord& message,
-                  const DeliveryState& course) {
+                  const DeliveryState& delivery_state) {
   const QueueNumber number = queue.record.number;
-  if (course.state == MessageState::kWaiting) {
+  if (delivery_state.state == MessageState::kWaiting) {
     ++queue.counts().waiting;
     const bool is_first = message.key.empty() ||
                           *queue.lines.find(message.key)->second.begin() == id ||
@@ -645,25 +645,27 @@ void State::enter(Queue& queue, MessageId id, const MessageRecord& message,
       take_turn(queue, id, message);
     }
   } else {
-    ++(course.state == MessageState::kDelayed ? queue.counts().delayed : queue.counts().in_flight);
-    due_.add(course.until, key_of(Kind::kCourse, number, id));
+    ++(delivery_state.state == MessageState::kDelayed ? queue.counts().delayed
+                                                      : queue.counts().in_flight);
+    due_.add(delivery_state.until, key_of(Kind::kDeliveryState, number, id));
   }
-  if (course.state != MessageState::kInFlight && message.expires_at != Stamp::never()) {
+  if (delivery_state.state != MessageState::kInFlight && message.expires_at != Stamp::never()) {
     due_.add(message.expires_at, key_of(Kind::kMessage, number, id));
   }
 }
 
 void State::leave(Queue& queue, MessageId id, const MessageRecord& message,
-                  const DeliveryState& course) {
+                  const DeliveryState& delivery_state) {
   const QueueNumber number = queue.record.number;
-  if (course.state == MessageState::kWaiting) {
+  if (delivery_state.state == MessageState::kWaiting) {
     --queue.counts().waiting;
     queue.turns.erase(turn_of(message, id));
   } else {
-    --(course.state == MessageState::kDelayed ? queue.counts().delayed : queue.counts().in_flight);
-    due_.remove(course.until, key_of(Kind::kCourse, number, id));
+    --(delivery_state.state == MessageState::kDelayed ? queue.counts().delayed
+                                                      : queue.counts().in_flight);
+    due_.remove(delivery_state.until, key_of(Kind::kDeliveryState, number, id));
   }
-  if (course.state != MessageState::kInFlight && message.expires_at != Stamp::never()) {
+  if (delivery_state.state != MessageState::kInFlight && message.expires_at != Stamp::never()) {
     due_.remove(message.expires_at, key_of(Kind::kMessage, number, id));
   }
 }
@@ -698,39 +700,40 @@ void State::leave_line(Queue& queue, MessageId id, std::string_view key) {
     return;
   }
   const MessageId first = *line->second.begin();
-  if (first > id && reader_of(queue).course_of(first).state == MessageState::kWaiting) {
+  if (first > id && reader_of(queue).delivery_state_of(first).state == MessageState::kWaiting) {
     take_turn(queue, first, reader_of(queue).message_of(first));
   }
 }
 
-void State::change(Queue& queue, MessageId id, const DeliveryState& course) {
-  change(queue, id, reader_of(queue).message_of(id), reader_of(queue).course_of(id), course);
+void State::change(Queue& queue, MessageId id, const DeliveryState& delivery_state) {
+  change(queue, id, reader_of(queue).message_of(id), reader_of(queue).delivery_state_of(id),
+         delivery_state);
 }
 
 void State::change(Queue& queue, MessageId id, const MessageRecord& message,
-                   const DeliveryState& before, const DeliveryState& course) {
+                   const DeliveryState& before, const DeliveryState& delivery_state) {
   leave(queue, id, message, before);
-  enter(queue, id, message, course);
-  const std::string key = key_of(Kind::kCourse, queue.record.number, id);
-  if (course.is_fresh()) {
+  enter(queue, id, message, delivery_state);
+  const std::string key = key_of(Kind::kDeliveryState, queue.record.number, id);
+  if (delivery_state.is_fresh()) {
     table_.erase(key);
   } else {
-    table_.put(key, encoded(course));
+    table_.put(key, encoded(delivery_state));
   }
 }
 
-SpillHandle State::take_out(Queue& queue, MessageId id, const DeliveryState& course) {
+SpillHandle State::take_out(Queue& queue, MessageId id, const DeliveryState& delivery_state) {
   const std::string key = key_of(Kind::kMessage, queue.record.number, id);
   const std::string_view record = *table_.find(key);
   const MessageRecord message = parsed<MessageRecord>(record);
   const size_t bytes = record.size() + message.spilled.bytes;
-  leave(queue, id, message, course);
+  leave(queue, id, message, delivery_state);
   leave_line(queue, id, message.key);
   queue.living_bytes -= bytes;
   queue.counts().bytes -= bytes;
   table_.erase(key);
-  if (!course.is_fresh()) {
-    table_.erase(key_of(Kind::kCourse, queue.record.number, id));
+  if (!delivery_state.is_fresh()) {
+    table_.erase(key_of(Kind::kDeliveryState, queue.record.number, id));
   }
   return message.spilled;
 }
@@ -738,9 +741,9 @@ SpillHandle State::take_out(Queue& queue, MessageId id, const DeliveryState& cou
 std::string State::take_out_dead(Queue& queue, MessageId id) {
   const std::string key = key_of(Kind::kDead, queue.record.number, id);
   std::string record(*table_.find(key));
-  DeliveryState course;
+  DeliveryState delivery_state;
   MessageRecord message;
-  const bool is_whole = parse_dead(record, course, message);
+  const bool is_whole = parse_dead(record, delivery_state, message);
   ASSERT(is_whole);
   queue.counts().bytes -= record.size() + message.spilled.bytes;
   --queue.counts().dead;
@@ -750,10 +753,10 @@ std::string State::take_out_dead(Queue& queue, MessageId id) {
 
 // Moves a message that has reached the delivery limit to the dead messages, where it stays until it
 // is purged or redriven.
-void State::bury(Queue& queue, MessageId id, Stamp at) {
+void State::move_to_dead_letters(Queue& queue, MessageId id, Stamp at) {
   const std::string message(*table_.find(key_of(Kind::kMessage, queue.record.number, id)));
-  const std::string death = encode_death(reader_of(queue).course_of(id), at);
-  const SpillHandle body = take_out(queue, id, reader_of(queue).course_of(id));
+  const std::string death = encode_death(reader_of(queue).delivery_state_of(id), at);
+  const SpillHandle body = take_out(queue, id, reader_of(queue).delivery_state_of(id));
   ++queue.counts().died;
   if (MUTANT(queue_forgets_the_dead)) {
     return remove_body(body);
@@ -763,13 +766,13 @@ void State::bury(Queue& queue, MessageId id, Stamp at) {
   table_.put(table_.locate(key_of(Kind::kDead, queue.record.number, id)), {death, message});
 }
 
-// Returns a message to the queue with the delivery state `course`, or moves it to the dead messages
-// if it has reached the delivery limit.
-void State::give_back(Queue& queue, MessageId id, const DeliveryState& course, Stamp at) {
+// Returns a message to the queue with the delivery state `delivery_state`, or moves it to the dead
+// messages if it has reached the delivery limit.
+void State::give_back(Queue& queue, MessageId id, const DeliveryState& delivery_state, Stamp at) {
   const uint64_t max = queue.record.settings.deliveries_max;
-  change(queue, id, course);
-  if (max != 0 && course.deliveries >= max) {
-    bury(queue, id, at);
+  change(queue, id, delivery_state);
+  if (max != 0 && delivery_state.deliveries >= max) {
+    move_to_dead_letters(queue, id, at);
   }
 }
 
@@ -784,7 +787,7 @@ void State::run_first_due(const ApplyContext& context) {
     if (const Stamp end = dedup.end_at(context); end > context.at) {
       due_.remove_first();
       due_.add(end, key);
-      table_.put(key, encoded(DedupRecord{dedup.message, end, context.leapt}));
+      table_.put(key, encoded(DedupRecord{dedup.message, end, context.clock_jumps}));
       return;
     }
   }
@@ -802,25 +805,27 @@ void State::run_first_due(const ApplyContext& context) {
   }
   // The message's delay or lease has ended. Keep its delivery number, so that the last consumer's
   // receipt stays valid until the message is delivered again.
-  DeliveryState course = reader_of(queue).course_of(parts.id);
-  const bool was_in_flight = course.state == MessageState::kInFlight;
-  course.state = MessageState::kWaiting;
-  course.until = Stamp();
+  DeliveryState delivery_state = reader_of(queue).delivery_state_of(parts.id);
+  const bool was_in_flight = delivery_state.state == MessageState::kInFlight;
+  delivery_state.state = MessageState::kWaiting;
+  delivery_state.until = Stamp();
   if (was_in_flight) {
-    give_back(queue, parts.id, course, context.at);
+    give_back(queue, parts.id, delivery_state, context.at);
   } else {
-    change(queue, parts.id, course);
+    change(queue, parts.id, delivery_state);
   }
 }
 
 // Returns the delivery state of the message, or nothing if the receipt is stale.
-std::optional<DeliveryState> State::course_by(const Queue* queue, const Receipt& receipt) const {
+std::optional<DeliveryState> State::delivery_state_by(const Queue* queue,
+                                                      const Receipt& receipt) const {
   const bool is_here = queue != nullptr && receipt.queue == queue->record.number;
-  const DeliveryState course =
-      is_here ? reader_of(*queue).course_of(receipt.message) : DeliveryState();
-  const bool is_good = !course.delivery.none() &&
-                       (course.delivery == receipt.delivery || MUTANT(queue_takes_stale_receipts));
-  return is_good ? std::optional(course) : std::nullopt;
+  const DeliveryState delivery_state =
+      is_here ? reader_of(*queue).delivery_state_of(receipt.message) : DeliveryState();
+  const bool is_good =
+      !delivery_state.delivery.none() &&
+      (delivery_state.delivery == receipt.delivery || MUTANT(queue_takes_stale_receipts));
+  return is_good ? std::optional(delivery_state) : std::nullopt;
 }
 
 // ---- fencing tokens of locks, and sequence numbers of writers -----------------------------------
@@ -834,7 +839,7 @@ Status State::check_mark(const Queue* queue, const Fenced& command) const {
     return Status::success();
   }
   const auto is_good = [&](const Receipt& receipt) {
-    return course_by(queue, receipt).has_value();
+    return delivery_state_by(queue, receipt).has_value();
   };
   const Ack* const ack = std::get_if<Ack>(&command.op);
   const bool frees =
@@ -867,7 +872,7 @@ FenceWatermark State::mark_of_writer(const Queue& queue, std::string_view writer
   const auto record = table_.find(key_of(Kind::kWriter, queue.record.number, writer));
   FenceWatermark mark = record.has_value() ? mark_of(*record) : FenceWatermark();
   if (mark.end <= at) {
-    mark.greatest = Token();
+    mark.largest = Token();
   }
   return mark;
 }
@@ -876,7 +881,7 @@ Answer State::run(const Append& command, const ApplyContext& context) {
   const size_t count = command.bodies.size();
   const Queue* const found = find(command.queue);
   const uint64_t last =
-      found == nullptr ? 0 : mark_of_writer(*found, command.writer, context.at).greatest.value();
+      found == nullptr ? 0 : mark_of_writer(*found, command.writer, context.at).largest.value();
   const uint64_t known =
       last < command.first ? 0 : std::min<uint64_t>(last - command.first + 1, count);
   ProduceResult all{std::vector<ProduceResult::ProducedId>(known)};
@@ -907,10 +912,10 @@ Answer State::run(const Append& command, const ApplyContext& context) {
 
 Answer State::query(const Query& query, Stamp) const {
   spill_.end_reads();
-  Answer said = std::visit([this](const auto& fields) { return answer(fields); }, query);
+  Answer response = std::visit([this](const auto& fields) { return answer(fields); }, query);
   return spill_.is_damaged() ? Status(Code::kUnavailable,
                                       "a message cannot be read because it is corrupted on disk")
-                             : std::move(said);
+                             : std::move(response);
 }
 
 const Queue* State::find_staying(std::string_view name) const {
@@ -1009,7 +1014,7 @@ Answer State::run(const Restore& command, const ApplyContext& context) {
     put_back(*queue, message, context.at);
   }
   for (const Restore::Id& id : command.ids) {
-    remember(*queue, id.id, {id.number, context.at + id.left, context.leapt});
+    remember(*queue, id.id, {id.number, context.at + id.left, context.clock_jumps});
   }
   if (partition_of(command.through, queue->record.settings.partitions) == queue->record.partition) {
     queue->record.last_message = std::max(queue->record.last_message, command.through);
@@ -1033,10 +1038,11 @@ void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
   stored.expires_at = message.ttl == Duration() ? Stamp::never() : at + message.ttl;
   stored.headers = headers;
   stored.body = message.body;
-  DeliveryState course{.deliveries = message.deliveries};
+  DeliveryState delivery_state{.deliveries = message.deliveries};
   if (message.dead_for.has_value()) {
     store_body(stored);
-    const std::string record = encode_death(course, at - *message.dead_for) + encode_head(stored);
+    const std::string record =
+        encode_death(delivery_state, at - *message.dead_for) + encode_head(stored);
     ++queue.counts().dead;
     queue.counts().bytes += record.size() + stored.body_bytes();
     table_.put(table_.locate(key_of(Kind::kDead, queue.record.number, queue.record.take_number())),
@@ -1044,10 +1050,10 @@ void State::put_back(Queue& queue, const Restore::Message& message, Stamp at) {
     return;
   }
   if (message.delay != Duration()) {
-    course.state = MessageState::kDelayed;
-    course.until = at + message.delay;
+    delivery_state.state = MessageState::kDelayed;
+    delivery_state.until = at + message.delay;
   }
-  (void)add(queue, stored, course);
+  (void)add(queue, stored, delivery_state);
 }
 
 // ---- snapshots and invariants -------------------------------------------------------------------
@@ -1116,7 +1122,7 @@ bool State::on_restored(std::string_view key, std::string_view record) {
     }
     case Kind::kQueue: return restore_queue(parts.name, record);
     case Kind::kMessage:
-    case Kind::kCourse:
+    case Kind::kDeliveryState:
     case Kind::kDead: return restore_message(parts, record);
     case Kind::kDedup: {
       DedupRecord dedup;
@@ -1161,20 +1167,22 @@ bool State::restore_message(const KeyParts& parts, std::string_view record) {
   }
   Queue& queue = *found->second;
   MessageRecord message;
-  DeliveryState course;
-  if (parts.kind == Kind::kCourse) {
-    if (!table_.find(key_of(Kind::kMessage, parts.queue, parts.id)) || !parse(record, course)) {
+  DeliveryState delivery_state;
+  if (parts.kind == Kind::kDeliveryState) {
+    if (!table_.find(key_of(Kind::kMessage, parts.queue, parts.id)) ||
+        !parse(record, delivery_state)) {
       return false;
     }
     // In a snapshot, a message comes before its delivery state, so it was first counted and indexed
     // as waiting. This record has its real state, so correct the counts and indexes.
     message = reader_of(queue).message_of(parts.id);
     leave(queue, parts.id, message, {});
-    enter(queue, parts.id, message, course);
+    enter(queue, parts.id, message, delivery_state);
     return true;
   }
   const bool is_dead = parts.kind == Kind::kDead;
-  const bool is_whole = is_dead ? parse_dead(record, course, message) : parse(record, message);
+  const bool is_whole =
+      is_dead ? parse_dead(record, delivery_state, message) : parse(record, message);
   if (!is_whole || !are_headers(message.headers)) {
     return false;
   }
@@ -1221,13 +1229,14 @@ void State::check_invariants() const {
     KeyParts parts;
     (void)parse_key(at.key(), parts);
     spilled += body_of(at.key(), at.record()).bytes;
-    if (parts.kind == Kind::kCourse) {
+    if (parts.kind == Kind::kDeliveryState) {
       ++courses;
     }
     if (parts.kind == Kind::kMessage) {
       const Queue& queue = *numbers_.at(parts.queue);
       const bool expires = reader_of(queue).message_of(parts.id).expires_at != Stamp::never();
-      if (expires && reader_of(queue).course_of(parts.id).state != MessageState::kInFlight) {
+      if (expires &&
+          reader_of(queue).delivery_state_of(parts.id).state != MessageState::kInFlight) {
         ++due;
       }
     }
@@ -1249,17 +1258,17 @@ void State::check_queue(const Queue& queue) const {
     KeyParts parts;
     (void)parse_key(at.key(), parts);
     const MessageRecord message = parsed<MessageRecord>(at.record());
-    const DeliveryState course = reader_of(queue).course_of(parts.id);
+    const DeliveryState delivery_state = reader_of(queue).delivery_state_of(parts.id);
     const bool is_first = message.key.empty() || firsts.emplace(message.key, parts.id).second;
     if (!message.key.empty()) {
       ++in_lines;
     }
-    if (is_first && course.state == MessageState::kWaiting) {
+    if (is_first && delivery_state.state == MessageState::kWaiting) {
       turns.insert(turn_of(message, parts.id));
     }
-    ASSERT(is_first || course.state != MessageState::kInFlight,
+    ASSERT(is_first || delivery_state.state != MessageState::kInFlight,
            "only the oldest message with a given key may be in flight");
-    ASSERT(course.delivery <= queue.record.last_delivery);
+    ASSERT(delivery_state.delivery <= queue.record.last_delivery);
   }
   ASSERT(turns == queue.turns && living == queue.living());
   ASSERT(partition_of(queue.record.last_message, queue.record.settings.partitions) ==

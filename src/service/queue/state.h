@@ -50,7 +50,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   using Fenced = queue::Fenced;
   // Routes each request for a partitioned queue to the right Raft groups (see verb/call.h).
   template <class Api>
-  using Spread = queue::Spread<Api>;
+  using PartitionRouter = queue::PartitionRouter<Api>;
   using Misplaced = PartitionMismatch;
   using Stats = queue::Stats;
 
@@ -140,24 +140,29 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] QueueReader reader_of(const Queue& queue) const { return {table_, spill_, queue}; }
 
   // The life cycle of a single message.
-  [[nodiscard]] MessageId add(Queue& queue, MessageRecord message, const DeliveryState& course);
-  void enter(Queue& queue, MessageId id, const MessageRecord& message, const DeliveryState& course);
-  void leave(Queue& queue, MessageId id, const MessageRecord& message, const DeliveryState& course);
+  [[nodiscard]] MessageId add(Queue& queue, MessageRecord message,
+                              const DeliveryState& delivery_state);
+  void enter(Queue& queue, MessageId id, const MessageRecord& message,
+             const DeliveryState& delivery_state);
+  void leave(Queue& queue, MessageId id, const MessageRecord& message,
+             const DeliveryState& delivery_state);
   void take_turn(Queue& queue, MessageId id, const MessageRecord& message);
   void stand_in_line(Queue& queue, MessageId id, std::string_view key);
   void leave_line(Queue& queue, MessageId id, std::string_view key);
-  void change(Queue& queue, MessageId id, const DeliveryState& course);
-  // Changes the delivery state of a message from `before` to `course`.
+  void change(Queue& queue, MessageId id, const DeliveryState& delivery_state);
+  // Changes the delivery state of a message from `before` to `delivery_state`.
   // REQUIRES: `message` and `before` are what the table currently stores for `id`.
   void change(Queue& queue, MessageId id, const MessageRecord& message, const DeliveryState& before,
-              const DeliveryState& course);
-  void remove(Queue& queue, MessageId id) { remove(queue, id, reader_of(queue).course_of(id)); }
-  void remove(Queue& queue, MessageId id, const DeliveryState& course) {
-    remove_body(take_out(queue, id, course));
+              const DeliveryState& delivery_state);
+  void remove(Queue& queue, MessageId id) {
+    remove(queue, id, reader_of(queue).delivery_state_of(id));
+  }
+  void remove(Queue& queue, MessageId id, const DeliveryState& delivery_state) {
+    remove_body(take_out(queue, id, delivery_state));
   }
   // Removes the message from the table. A long body, which is stored separately in spill_, is kept,
   // and its location is returned.
-  SpillHandle take_out(Queue& queue, MessageId id, const DeliveryState& course);
+  SpillHandle take_out(Queue& queue, MessageId id, const DeliveryState& delivery_state);
   // Removes a dead-lettered message from the table and returns its record.
   [[nodiscard]] std::string take_out_dead(Queue& queue, MessageId id);
   // Moves a long body to spill_, the storage outside the table, and records its location in the
@@ -165,8 +170,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void store_body(MessageRecord& message);
   void remove_body(const SpillHandle& body);
   [[nodiscard]] Status check_room(size_t bytes) const;
-  void bury(Queue& queue, MessageId id, Stamp at);
-  void give_back(Queue& queue, MessageId id, const DeliveryState& course, Stamp at);
+  void move_to_dead_letters(Queue& queue, MessageId id, Stamp at);
+  void give_back(Queue& queue, MessageId id, const DeliveryState& delivery_state, Stamp at);
   void run_first_due(const ApplyContext& context);
 
   struct MessageTotals {
@@ -183,8 +188,8 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   void remember(const Queue& queue, std::string_view id, const DedupRecord& dedup);
   [[nodiscard]] FenceWatermark mark_of_writer(const Queue& queue, std::string_view writer,
                                               Stamp at) const;
-  [[nodiscard]] std::optional<DeliveryState> course_by(const Queue* queue,
-                                                       const Receipt& receipt) const;
+  [[nodiscard]] std::optional<DeliveryState> delivery_state_by(const Queue* queue,
+                                                               const Receipt& receipt) const;
   [[nodiscard]] Status check_mark(const Queue* queue, const Fenced& command) const;
   [[nodiscard]] Status pass_fence(const Queue& queue, const Fence& fence, Stamp at);
   // Adds a message from a backup.

@@ -123,7 +123,7 @@ TEST(queue_verbs, every_field_is_encoded) {
 }
 
 TEST(queue_verbs, responses_round_trip_and_truncation_is_detected) {
-  expect_answers_to_come_back(answers());
+  expect_answers_round_trip(answers());
   EXPECT_EQ(hex(answer_bytes(Answer(ProduceResult{{{MessageId(5), true}}}))), "0002010501");
 }
 

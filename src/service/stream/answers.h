@@ -35,7 +35,7 @@ enum class JobState : uint8_t {
 enum class AttemptOutcome : uint8_t {
   kFinished = 0,
   kBroken = 1,    // a transient error outside the job: retry
-  kHopeless = 2,  // an error in the job itself: do not retry
+  kFatal = 2,     // an error in the job itself: do not retry
   kReturned = 3,  // the worker did not start the job, or is stopping; not a failure
   kFull = 4,      // a sink is full: retry until it has room
 };
@@ -200,11 +200,11 @@ struct EndResult {
 
 struct RemoveResult {
   static void fields(auto&, auto&) {}
-  struct Shown {
+  struct ClientForm {
     bool removed = true;
     static void fields(auto& self, auto& io) { io("removed", self.removed); }
   };
-  [[nodiscard]] Shown shown() const { return {}; }
+  [[nodiscard]] ClientForm shown() const { return {}; }
   bool operator==(const RemoveResult&) const = default;
 };
 
@@ -304,7 +304,7 @@ struct HeartbeatResult {
 struct JobDetails {
   std::string_view name = {};
   std::string_view pool = {};
-  JobStatus course = {};
+  JobStatus job_status = {};
   Progress progress = {};
   std::vector<uint64_t> savepoints = {};
   Duration interval = {};
@@ -316,7 +316,7 @@ struct JobDetails {
   static void fields(auto& self, auto& io) {
     io("name", self.name);
     io("pool", self.pool);
-    JobStatus::fields(self.course, io);
+    JobStatus::fields(self.job_status, io);
     Progress::fields(self.progress, io);
     io("savepoints", self.savepoints);
     io("interval", self.interval);
@@ -333,12 +333,12 @@ struct JobPage {
   struct Summary {
     std::string_view name = {};
     std::string_view pool = {};
-    JobStatus course = {};
+    JobStatus job_status = {};
     Progress progress = {};
     static void fields(auto& self, auto& io) {
       io("name", self.name);
       io("pool", self.pool);
-      JobStatus::fields(self.course, io);
+      JobStatus::fields(self.job_status, io);
       Progress::fields(self.progress, io);
     }
     bool operator==(const Summary&) const = default;

@@ -54,14 +54,14 @@ struct KeyParts {
 [[nodiscard]] bool parse_key(std::string_view key, KeyParts& parts);
 
 struct JobRecord {
-  JobStatus course = {};
+  JobStatus job_status = {};
   Progress progress = {};
   // Position among the jobs that wait for a worker; the smallest is assigned first. It is usually
   // the log index at which the job began to wait.
   uint64_t turn = 0;
   uint64_t interruptions = 0;  // how often the job lost its worker since its last checkpoint
   static void fields(auto& self, auto& io) {
-    io("course", self.course);
+    io("course", self.job_status);
     io("progress", self.progress);
     io("turn", self.turn);
     io("interruptions", self.interruptions);

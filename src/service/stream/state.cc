@@ -72,9 +72,10 @@ bool State::find(Kind kind, const Address& address, Record& record) const {
 
 template <class V>
 Status State::find_running(const V& command, JobRecord& job) const {
-  const bool is_running =
-      find(Kind::kJob, {command.pool, command.job}, job) && job.course.state == JobState::kRunning;
-  const bool is_its = job.course.token == command.token && job.course.worker == command.worker;
+  const bool is_running = find(Kind::kJob, {command.pool, command.job}, job) &&
+                          job.job_status.state == JobState::kRunning;
+  const bool is_its =
+      job.job_status.token == command.token && job.job_status.worker == command.worker;
   if (!is_running || (!is_its && !MUTANT(stream_takes_stale_tokens))) {
     return Status(Code::kLeaseLost, "the job was given to another worker since, or it has ended");
   }
@@ -99,18 +100,18 @@ void State::index(std::string_view key, const JobRecord& job, bool add) {
       all.erase(found);
     }
   };
-  if (job.course.state == JobState::kRunning) {
-    change(held_, key_of(Kind::kWorker, {address.pool, job.course.worker}),
+  if (job.job_status.state == JobState::kRunning) {
+    change(held_, key_of(Kind::kWorker, {address.pool, job.job_status.worker}),
            std::string(address.name));
-  } else if (job.course.state == JobState::kWaiting && job.course.resume_at == Stamp()) {
+  } else if (job.job_status.state == JobState::kWaiting && job.job_status.resume_at == Stamp()) {
     change(waiting_, std::string(address.pool), std::pair(job.turn, std::string(address.name)));
     if (add) {
       ++wake_count_;
     }
-  } else if (job.course.state == JobState::kWaiting && add) {
-    due_.add(job.course.resume_at, key);
-  } else if (job.course.state == JobState::kWaiting) {
-    due_.remove(job.course.resume_at, key);
+  } else if (job.job_status.state == JobState::kWaiting && add) {
+    due_.add(job.job_status.resume_at, key);
+  } else if (job.job_status.state == JobState::kWaiting) {
+    due_.remove(job.job_status.resume_at, key);
   }
 }
 
@@ -161,7 +162,7 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
   JobRecord before;
   JobSpec old;
   const bool exists = find(Kind::kJob, address, before);
-  if (exists && (is_held || is_active(before.course.state))) {
+  if (exists && (is_held || is_active(before.job_status.state))) {
     (void)find(Kind::kSpec, address, old);
     if (old == spec) {
       return SubmitResult{false};  // a retry; the response to the first Submit may have been lost
@@ -185,11 +186,11 @@ Answer State::run(const Submit& command, const ApplyContext& context) {
   JobRecord job;
   RETURN_IF_ERROR(begin_with(command, address, job));
   table_.erase(key_of(Kind::kReport, address));
-  job.course.submitted_at = context.at;
+  job.job_status.submitted_at = context.at;
   if (is_held) {
-    job.course.state = JobState::kCancelled;
-    job.course.error = command.held;
-    job.course.ended_at = context.at;
+    job.job_status.state = JobState::kCancelled;
+    job.job_status.error = command.held;
+    job.job_status.ended_at = context.at;
   }
   job.turn = context.index.value();
   table_.put(key_of(Kind::kSpec, address), encoded(spec));
@@ -282,15 +283,15 @@ Answer State::run(const Cancel& command, const ApplyContext& context) {
   if (!find(Kind::kJob, address, job)) {
     return no_such_job();
   }
-  if (is_active(job.course.state)) {
-    job.course.state = JobState::kCancelled;
-    job.course.token = {};
-    job.course.resume_at = {};
-    job.course.ended_at = context.at;
+  if (is_active(job.job_status.state)) {
+    job.job_status.state = JobState::kCancelled;
+    job.job_status.token = {};
+    job.job_status.resume_at = {};
+    job.job_status.ended_at = context.at;
     save(address, job);
     return EndResult{JobState::kCancelled};
   }
-  return EndResult{job.course.state};
+  return EndResult{job.job_status.state};
 }
 
 Answer State::run(const Rescale& command, const ApplyContext& context) {
@@ -299,7 +300,7 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
   if (!find(Kind::kJob, address, job)) {
     return no_such_job();
   }
-  if (!is_active(job.course.state)) {
+  if (!is_active(job.job_status.state)) {
     return Status(Code::kPreconditionFailed, "the job has ended; submit it again");
   }
   JobSpec spec;
@@ -316,7 +317,7 @@ Answer State::run(const Rescale& command, const ApplyContext& context) {
   (void)find(Kind::kJob, address, job);  // read again: put() invalidated the views in `job`
   // Requeue a running job, which invalidates its fencing token. The worker stops the job after its
   // next heartbeat, and the next attempt uses the new number of threads.
-  if (job.course.state == JobState::kRunning) {
+  if (job.job_status.state == JobState::kRunning) {
     wait_in_front(command.pool, job, context);
     save(address, job);
   }
@@ -329,7 +330,7 @@ Answer State::run(const Remove& command, const ApplyContext&) {
   if (!find(Kind::kJob, address, job)) {
     return no_such_job();
   }
-  if (is_active(job.course.state)) {
+  if (is_active(job.job_status.state)) {
     return Status(Code::kPreconditionFailed, "the job has not ended; cancel it first");
   }
   RETURN_IF_ERROR(check_unused(address, needed_places(address)));
@@ -403,16 +404,16 @@ Answer State::run(const LeaseJobs& command, const ApplyContext& context) {
   const Address address{command.pool, name};
   JobRecord job;
   (void)find(Kind::kJob, address, job);
-  ++job.course.attempt;
-  job.course.state = JobState::kRunning;
-  job.course.token = Token(context.index.value());
-  job.course.worker = command.worker;
-  job.course.started_at = context.at;
+  ++job.job_status.attempt;
+  job.job_status.state = JobState::kRunning;
+  job.job_status.token = Token(context.index.value());
+  job.job_status.worker = command.worker;
+  job.job_status.started_at = context.at;
   save(address, job);
   // From here on the table does not change, so the views below stay valid.
-  Assignment given{.token = job.course.token,
-                   .attempt = job.course.attempt,
-                   .submitted_at = job.course.submitted_at};
+  Assignment given{.token = job.job_status.token,
+                   .attempt = job.job_status.attempt,
+                   .submitted_at = job.job_status.submitted_at};
   // The name in the result must point into the table, because `name` is a local copy.
   KeyParts parts;
   (void)parse_key(table_.at_or_after(key_of(Kind::kSpec, address)).key(), parts);
@@ -448,7 +449,7 @@ Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) 
   RETURN_IF_ERROR(
       check_room(command.state.size() + command.report_bytes(),
                  {key_of(Kind::kCheckpoint, address), key_of(Kind::kJob, address), report}));
-  const Stamp since = std::max(progress.checkpoint_at, job.course.started_at);
+  const Stamp since = std::max(progress.checkpoint_at, job.job_status.started_at);
   progress.rows_per_second =
       rate_of(command.rows - std::min(command.rows, progress.rows), context.at - since);
   progress.load = command.load;
@@ -456,9 +457,9 @@ Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) 
   // Clear the job's error and failure count once the job has run for kRanWell. A full sink sets an
   // error without counting a failure. That error is cleared at once, because this checkpoint shows
   // that the sink has room again.
-  if (job.course.failures == 0 || context.at - job.course.started_at > kRanWell) {
-    job.course.failures = 0;
-    job.course.error = {};
+  if (job.job_status.failures == 0 || context.at - job.job_status.started_at > kRanWell) {
+    job.job_status.failures = 0;
+    job.job_status.error = {};
   }
   progress.checkpoint = command.number;
   progress.checkpoint_at = context.at;
@@ -466,7 +467,7 @@ Answer State::run(const CommitCheckpoint& command, const ApplyContext& context) 
   progress.rows = command.rows;
   progress.event_time = event_stamp(command.event_time);
   // A worker that completes a checkpoint is alive, so this renews its lease.
-  const std::string name(job.course.worker);
+  const std::string name(job.job_status.worker);
   WorkerRecord worker;
   (void)find(Kind::kWorker, {command.pool, name}, worker);
   worker.lease_end = context.at + worker.lease;
@@ -506,10 +507,10 @@ void State::save_report(const Address& job, const CommitCheckpoint& command, Sta
 }
 
 void State::wait_again(JobRecord& job, const ApplyContext& context, Duration pause) {
-  job.course.state = JobState::kWaiting;
-  job.course.token = {};
-  job.course.worker = {};
-  job.course.resume_at = pause == Duration() ? Stamp() : context.at + pause;
+  job.job_status.state = JobState::kWaiting;
+  job.job_status.token = {};
+  job.job_status.worker = {};
+  job.job_status.resume_at = pause == Duration() ? Stamp() : context.at + pause;
   job.turn = context.index.value();
 }
 
@@ -543,42 +544,42 @@ Answer State::run(const EndAttempt& command, const ApplyContext& context) {
   const Address address{command.pool, command.job};
   JobRecord job;
   RETURN_IF_ERROR(find_running(command, job));
-  JobStatus& course = job.course;
+  JobStatus& job_status = job.job_status;
   if (command.outcome == AttemptOutcome::kReturned) {
     interrupt(command.pool, job, context);
     save(address, job);
     return EndResult{JobState::kWaiting};
   }
   if (command.outcome == AttemptOutcome::kFull) {
-    course.error = command.error;
+    job_status.error = command.error;
     wait_again(job, context, kPauseWhileFull);
     save(address, job);
     return EndResult{JobState::kWaiting};
   }
   if (command.outcome == AttemptOutcome::kFinished) {
-    course.state = JobState::kFinished;
+    job_status.state = JobState::kFinished;
   } else {
     JobSpec spec;
     (void)find(Kind::kSpec, address, spec);
-    if (context.at - course.started_at > kRanWell) {
-      course.failures = 1;
+    if (context.at - job_status.started_at > kRanWell) {
+      job_status.failures = 1;
     } else {
-      ++course.failures;
+      ++job_status.failures;
     }
-    course.error = command.error;
+    job_status.error = command.error;
     const bool is_over =
-        (command.outcome == AttemptOutcome::kHopeless && !MUTANT(stream_repeats_the_hopeless)) ||
-        course.failures > spec.failures_max;
-    course.state = is_over ? JobState::kFailed : JobState::kWaiting;
+        (command.outcome == AttemptOutcome::kFatal && !MUTANT(stream_repeats_the_hopeless)) ||
+        job_status.failures > spec.failures_max;
+    job_status.state = is_over ? JobState::kFailed : JobState::kWaiting;
   }
   const bool failed = command.outcome != AttemptOutcome::kFinished;
-  if (course.state == JobState::kWaiting) {
-    wait_again(job, context, pause_after(course.failures));
+  if (job_status.state == JobState::kWaiting) {
+    wait_again(job, context, pause_after(job_status.failures));
   } else {
-    course.token = {};
-    course.ended_at = context.at;
+    job_status.token = {};
+    job_status.ended_at = context.at;
   }
-  const JobState state = course.state;
+  const JobState state = job_status.state;
   save(address, job);
   if (failed) {
     count([](Totals& totals) { ++totals.failures; });
@@ -615,7 +616,7 @@ uint64_t State::remove_worker(const Address& address, const ApplyContext& contex
       wait_in_front(pool, job, context);
     }
     if (MUTANT(stream_loses_jobs)) {
-      job.course.resume_at = context.at + Duration::seconds(3'600);
+      job.job_status.resume_at = context.at + Duration::seconds(3'600);
     }
     save(at, job);
   }
@@ -636,7 +637,7 @@ Answer State::run(const RunDue& command, const ApplyContext& context) {
     if (parts.kind == Kind::kJob) {
       JobRecord job;
       (void)find(Kind::kJob, parts.address, job);
-      job.course.resume_at = {};
+      job.job_status.resume_at = {};
       job.turn = context.index.value();
       save(parts.address, job);
       continue;
@@ -741,7 +742,7 @@ Answer State::answer(const Info& query) const {
   const JobSpec spec = parsed<JobSpec>(*table_.find(key_of(Kind::kSpec, address)));
   JobDetails details{.name = query.job,
                      .pool = query.pool,
-                     .course = job.course,
+                     .job_status = job.job_status,
                      .progress = job.progress,
                      .interval = spec.interval,
                      .parallel = spec.parallel,
@@ -785,13 +786,13 @@ Answer State::answer(const List& query) const {
     (void)parse_key(at.key(), parts);
     if (parts.address.name.starts_with(query.prefix)) {
       JobRecord job = parsed<JobRecord>(at.record());
-      details_bytes += job.progress.load.name_bytes() + job.course.error.size();
+      details_bytes += job.progress.load.name_bytes() + job.job_status.error.size();
       if (details_bytes > limits::kStreamListDetailsBytesMax) {
         job.progress.load.slowest = {};
         job.progress.load.sources.clear();
-        job.course.error = job.course.error.substr(0, kShortErrorBytes);
+        job.job_status.error = job.job_status.error.substr(0, kShortErrorBytes);
       }
-      page.jobs.push_back({parts.address.name, parts.address.pool, job.course, job.progress});
+      page.jobs.push_back({parts.address.name, parts.address.pool, job.job_status, job.progress});
     }
   }
   return page;
@@ -823,14 +824,14 @@ Answer State::answer(const Heartbeat& query) const {
     return Status(Code::kNotFound,
                   "there is no such worker: its lease has expired, or it has left");
   }
-  HeartbeatResult beaten;
+  HeartbeatResult heartbeat_result;
   if (const auto held = held_.find(key); held != held_.end()) {
     for (const std::string& name : held->second) {
       const auto record = table_.find(key_of(Kind::kJob, {query.pool, name}));
-      beaten.jobs.push_back({name, parsed<JobRecord>(*record).course.token});
+      heartbeat_result.jobs.push_back({name, parsed<JobRecord>(*record).job_status.token});
     }
   }
-  return beaten;
+  return heartbeat_result;
 }
 
 Answer State::answer(const Stats&) const {
@@ -845,14 +846,14 @@ Answer State::answer(const Stats&) const {
     const Kind kind = static_cast<Kind>(at.key().front());
     if (kind == Kind::kJob) {
       const JobRecord job = parsed<JobRecord>(at.record());
-      const JobStatus& course = job.course;
-      if (course.state == JobState::kRunning && is_slow(job.progress.load)) {
+      const JobStatus& job_status = job.job_status;
+      if (job_status.state == JobState::kRunning && is_slow(job.progress.load)) {
         ++usage.slow;
       }
-      if (course.state == JobState::kFailed) {
+      if (job_status.state == JobState::kFailed) {
         ++usage.failed;
       }
-      if (course.state == JobState::kWaiting && course.resume_at != Stamp()) {
+      if (job_status.state == JobState::kWaiting && job_status.resume_at != Stamp()) {
         ++usage.waiting;
       }
     } else if (kind == Kind::kWorker) {
@@ -896,7 +897,7 @@ bool State::on_restored(std::string_view key, std::string_view record) {
     }
     case Kind::kJob: {
       JobRecord job;
-      if (!read_value(record, job) || job.course.resume_at == Stamp::never()) {
+      if (!read_value(record, job) || job.job_status.resume_at == Stamp::never()) {
         return false;
       }
       ++jobs_;
@@ -947,18 +948,18 @@ void State::check_invariants() const {
     } else if (parts.kind == Kind::kJob) {
       ++jobs;
       const JobRecord job = parsed<JobRecord>(at.record());
-      const JobStatus& course = job.course;
+      const JobStatus& job_status = job.job_status;
       ASSERT(table_.find(key_of(Kind::kSpec, parts.address)).has_value());
-      ASSERT((course.state == JobState::kRunning) == !course.token.none());
-      if (course.state == JobState::kRunning) {
+      ASSERT((job_status.state == JobState::kRunning) == !job_status.token.none());
+      if (job_status.state == JobState::kRunning) {
         ++held;
-        const std::string worker = key_of(Kind::kWorker, {parts.address.pool, course.worker});
+        const std::string worker = key_of(Kind::kWorker, {parts.address.pool, job_status.worker});
         ASSERT(table_.find(worker).has_value() &&
                held_.at(worker).contains(std::string(parts.address.name)));
-      } else if (course.state == JobState::kWaiting) {
-        const bool rests = course.resume_at != Stamp();
+      } else if (job_status.state == JobState::kWaiting) {
+        const bool rests = job_status.resume_at != Stamp();
         ++(rests ? pauses : waiting);
-        ASSERT(!rests || due_.contains(course.resume_at, at.key()));
+        ASSERT(!rests || due_.contains(job_status.resume_at, at.key()));
       }
       const auto checkpoint = table_.find(key_of(Kind::kCheckpoint, parts.address));
       ASSERT((checkpoint ? parsed<Checkpoint>(*checkpoint).number : 0) == job.progress.checkpoint);

@@ -156,28 +156,29 @@ class StreamScript final : public MachineScript<State> {
     return text(answer.jobs) + " jobs given back";
   }
   static std::string show(const RunDueResult& answer) { return text(answer.count); }
-  std::string show(const JobStatus& course, const Progress& progress) {
-    std::string said = name_of(course.state);
-    said += course.worker.empty() || course.state != JobState::kRunning
+  std::string show(const JobStatus& job_status, const Progress& progress) {
+    std::string said = name_of(job_status.state);
+    said += job_status.worker.empty() || job_status.state != JobState::kRunning
                 ? ""
-                : " by " + std::string(course.worker);
-    said += course.resume_at == Stamp()
-                ? ""
-                : " for " + text(static_cast<uint64_t>((course.resume_at - now()).millis())) + "ms";
-    said += ", attempt " + text(course.attempt) + ", checkpoint " + text(progress.checkpoint);
+                : " by " + std::string(job_status.worker);
+    said +=
+        job_status.resume_at == Stamp()
+            ? ""
+            : " for " + text(static_cast<uint64_t>((job_status.resume_at - now()).millis())) + "ms";
+    said += ", attempt " + text(job_status.attempt) + ", checkpoint " + text(progress.checkpoint);
     said += progress.rows == 0
                 ? ""
                 : ", " + text(progress.rows) + " rows, " + text(progress.rows_per_second) +
                       " per second, " + text(progress.load.lag) + " behind";
-    said += course.failures == 0 ? "" : ", failures " + text(course.failures);
-    said += course.error.empty() ? "" : " (" + std::string(course.error) + ")";
+    said += job_status.failures == 0 ? "" : ", failures " + text(job_status.failures);
+    said += job_status.error.empty() ? "" : " (" + std::string(job_status.error) + ")";
     return said;
   }
-  std::string show(const JobDetails& job) { return show(job.course, job.progress); }
+  std::string show(const JobDetails& job) { return show(job.job_status, job.progress); }
   std::string show(const JobPage& answer) {
     std::string said;
     for (const JobPage::Summary& job : answer.jobs) {
-      said += std::string(job.name) + ": " + show(job.course, job.progress) + "\n";
+      said += std::string(job.name) + ": " + show(job.job_status, job.progress) + "\n";
     }
     return said + "end";
   }

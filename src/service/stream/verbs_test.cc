@@ -67,7 +67,7 @@ std::vector<GoldenEncoding<Query>> queries() {
 }
 
 std::vector<Answer> answers() {
-  const JobStatus course{JobState::kRunning, 2, Token(3), "w", 4, "e", kAt, kAt, kAt, kAt};
+  const JobStatus job_status{JobState::kRunning, 2, Token(3), "w", 4, "e", kAt, kAt, kAt, kAt};
   const Progress progress{5, 6, kAt, 7, kAt, 8, kLoad};
   const JobReport report{
       {{"s", {1, 2}, 3, {4, 5}}}, {{"v/1", kAt, 6}}, {{7, kAt, kSecond, 8, true}}};
@@ -80,8 +80,8 @@ std::vector<Answer> answers() {
           CommitResult{{"at", "there"}},
           LeaveResult{2},
           RunDueResult{3},
-          JobDetails{"j", "p", course, progress, {1, 2}, kSecond, 3, "r", "x", report, 4},
-          JobPage{{{"j", "p", course, progress}}},
+          JobDetails{"j", "p", job_status, progress, {1, 2}, kSecond, 3, "r", "x", report, 4},
+          JobPage{{{"j", "p", job_status, progress}}},
           WorkerPage{{{"w", "p", 2, 1, kAt}}},
           HeartbeatResult{{{"j", Token(3)}}},
           Usage{1, 2, 3, 4, {5, 6, 7}, 8},
@@ -110,7 +110,7 @@ TEST(stream_verbs, every_field_is_encoded) {
 }
 
 TEST(stream_verbs, responses_round_trip_and_truncation_is_detected) {
-  expect_answers_to_come_back(answers());
+  expect_answers_round_trip(answers());
 }
 
 TEST(stream_verbs, arbitrary_bytes_are_handled_safely) {

@@ -168,8 +168,8 @@ struct TaskResult {
 };
 
 struct ReportResult {
-  std::vector<Disposition> fates = {};
-  static void fields(auto& self, auto& io) { io("fates", self.fates); }
+  std::vector<Disposition> dispositions = {};
+  static void fields(auto& self, auto& io) { io("fates", self.dispositions); }
   bool operator==(const ReportResult&) const = default;
 };
 

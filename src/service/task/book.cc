@@ -7,8 +7,8 @@
 namespace quorate::service::task {
 namespace {
 
-std::string_view worker_to_avoid(const TaskStatus& course) {
-  return course.tries == 0 ? std::string_view() : course.last.worker;
+std::string_view worker_to_avoid(const TaskStatus& task_status) {
+  return task_status.tries == 0 ? std::string_view() : task_status.last.worker;
 }
 
 void describe_numbers(std::string& text, const auto&... numbers) {
@@ -64,7 +64,7 @@ std::vector<Attempt> Worker::attempts() const {
 void Run::stand_in_line(const Task& task, RequirementClass& shape) {
   ++pool->changes;
   WaitQueue& line = lines[shape.key];
-  const std::string_view avoided = worker_to_avoid(task.course);
+  const std::string_view avoided = worker_to_avoid(task.task_status);
   auto turns = line.find(avoided);
   if (turns == line.end()) {
     turns = line.emplace(std::string(avoided), std::set<StartOrder>()).first;
@@ -80,7 +80,7 @@ void Run::stand_in_line(const Task& task, RequirementClass& shape) {
 
 void Run::leave_line(const Task& task, RequirementClass& shape) {
   const auto line = lines.find(shape.key);
-  const auto turns = line->second.find(worker_to_avoid(task.course));
+  const auto turns = line->second.find(worker_to_avoid(task.task_status));
   turns->second.erase(StartOrder::of(task.number, task.spec.expected));
   if (turns->second.empty()) {
     line->second.erase(turns);
@@ -273,15 +273,15 @@ bool SchedulerIndex::has_run(std::string_view pool, RunNumber number) const {
 Task SchedulerIndex::task_of(const Run& run, TaskNumber number) const {
   const auto spec = table_.find(task_key(run.number, number, TaskRecordKind::kSpec));
   ASSERT(spec.has_value());
-  return {number, parsed<Submit::Task>(*spec), course_of(run.number, number)};
+  return {number, parsed<Submit::Task>(*spec), task_status_of(run.number, number)};
 }
 
-TaskStatus SchedulerIndex::course_of(RunNumber run, TaskNumber number) const {
-  const auto course = table_.find(task_key(run, number, TaskRecordKind::kCourse));
-  if (!course.has_value()) {
+TaskStatus SchedulerIndex::task_status_of(RunNumber run, TaskNumber number) const {
+  const auto task_status = table_.find(task_key(run, number, TaskRecordKind::kStatus));
+  if (!task_status.has_value()) {
     return TaskStatus();
   }
-  return parsed<TaskStatus>(*course);
+  return parsed<TaskStatus>(*task_status);
 }
 
 // ---- changing ----------------------------------------------------------------------------------
@@ -472,7 +472,7 @@ std::string SchedulerIndex::describe() const {
       for (const auto& [avoided, turns] : line) {
         text.append(key).append(avoided);
         for (const StartOrder& turn : turns) {
-          add(turn.is_known, turn.haste, turn.task.value());
+          add(turn.is_known, turn.inverted_duration, turn.task.value());
         }
       }
     }

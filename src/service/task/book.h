@@ -58,7 +58,7 @@ struct Requirements {
 struct Task {
   TaskNumber number = {};
   Submit::Task spec = {};
-  TaskStatus course = {};
+  TaskStatus task_status = {};
 };
 
 // One distinct set of Requirements, shared by all tasks of a pool that have these needs. It is
@@ -76,7 +76,7 @@ struct RequirementClass {
 // task is left for the end. Tasks of unknown duration precede all others, since they may be long.
 struct StartOrder {
   bool is_known = false;
-  uint64_t haste = 0;  // bitwise NOT of the duration, so that longer tasks sort first
+  uint64_t inverted_duration = 0;  // bitwise NOT of the duration, so that longer tasks sort first
   TaskNumber task = {};
   [[nodiscard]] static StartOrder of(TaskNumber task, Duration expected) {
     return {expected > Duration(), ~static_cast<uint64_t>(expected.micros()), task};
@@ -322,7 +322,7 @@ class SchedulerIndex {
   [[nodiscard]] const Pool* find_pool(std::string_view name) const;
   // REQUIRES: the run has the task.
   [[nodiscard]] Task task_of(const Run& run, TaskNumber number) const;
-  [[nodiscard]] TaskStatus course_of(RunNumber run, TaskNumber number) const;
+  [[nodiscard]] TaskStatus task_status_of(RunNumber run, TaskNumber number) const;
   // True if the attempt was cancelled or timed out, but its process may still be running. REQUIRES:
   // the run exists.
   [[nodiscard]] bool is_stopping(const Attempt& attempt) const {

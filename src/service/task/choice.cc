@@ -50,9 +50,13 @@ uint64_t fit_steps(const Worker& worker, const Requirements& needs) {
 // the shapes that the worker satisfies, so that each is checked once instead of once per run.
 class CandidateSearch {
  public:
-  CandidateSearch(const SchedulerIndex& book, const Worker& worker, uint64_t& steps,
+  CandidateSearch(const SchedulerIndex& scheduler, const Worker& worker, uint64_t& steps,
                   uint64_t steps_max)
-      : book_(book), pool_(*worker.pool), worker_(worker), steps_(steps), steps_max_(steps_max) {
+      : scheduler_(scheduler),
+        pool_(*worker.pool),
+        worker_(worker),
+        steps_(steps),
+        steps_max_(steps_max) {
     if (worker.record->draining || pool_.order.empty()) {
       return;
     }
@@ -71,12 +75,12 @@ class CandidateSearch {
       return std::nullopt;
     }
     // A hash of the attempt counter serves as a random number that is the same on all replicas.
-    const uint64_t random = mix64(book_.totals().attempts);
+    const uint64_t random = mix64(scheduler_.totals().attempts);
     const uint64_t skipped = random < kRandomPickThreshold ? random % pool_.order.size() : 0;
     auto turn = std::next(pool_.order.begin(), static_cast<ptrdiff_t>(skipped));
     count(skipped / 4);
     for (size_t left = pool_.order.size(); left > 0; --left) {
-      if (const std::optional<ChosenTask> choice = first_in(book_.runs().at(turn->run))) {
+      if (const std::optional<ChosenTask> choice = first_in(scheduler_.runs().at(turn->run))) {
         return choice;
       }
       turn = std::next(turn) == pool_.order.end() ? pool_.order.begin() : std::next(turn);
@@ -90,7 +94,7 @@ class CandidateSearch {
     return is_exhausted() || std::ranges::any_of(fitting_, [this](const auto& entry) {
              return std::ranges::any_of(entry.second->runs, [&](RunNumber number) {
                count(2 + entry.first.size() / 32);
-               return has_task_in(book_.runs().at(number), *entry.second) || is_exhausted();
+               return has_task_in(scheduler_.runs().at(number), *entry.second) || is_exhausted();
              });
            });
   }
@@ -98,7 +102,7 @@ class CandidateSearch {
  private:
   void count(uint64_t steps) {
     steps_ += steps;
-    book_.yields().add(steps);
+    scheduler_.yields().add(steps);
   }
 
   [[nodiscard]] bool is_exhausted() const { return steps_ >= steps_max_; }
@@ -150,7 +154,7 @@ class CandidateSearch {
     return choice;
   }
 
-  const SchedulerIndex& book_;
+  const SchedulerIndex& scheduler_;
   const Pool& pool_;
   const Worker& worker_;
   uint64_t& steps_;
@@ -160,9 +164,10 @@ class CandidateSearch {
 
 }  // namespace
 
-std::optional<ChosenTask> choose(const SchedulerIndex& book, const Worker& worker, uint64_t& steps,
-                                 uint64_t steps_max) {
-  const std::optional<ChosenTask> choice = CandidateSearch(book, worker, steps, steps_max).first();
+std::optional<ChosenTask> choose(const SchedulerIndex& scheduler, const Worker& worker,
+                                 uint64_t& steps, uint64_t steps_max) {
+  const std::optional<ChosenTask> choice =
+      CandidateSearch(scheduler, worker, steps, steps_max).first();
   if (!choice.has_value() && steps < steps_max) {
     worker.idle_at = worker.pool->changes;
   }
@@ -172,36 +177,38 @@ std::optional<ChosenTask> choose(const SchedulerIndex& book, const Worker& worke
 // Thousands of idle workers may be checked after each log entry, so a negative result is cached
 // until the pool changes. A search that is too long for this function is left to the worker's next
 // LeaseTasks command, which can yield, and which caches its result too.
-bool may_have_work(const SchedulerIndex& book, const Worker& worker) {
+bool may_have_work(const SchedulerIndex& scheduler, const Worker& worker) {
   if (worker.idle_at == worker.pool->changes) {
     return false;
   }
   uint64_t steps = 0;
-  const bool may_have = CandidateSearch(book, worker, steps, kQuickSearchStepsMax).may_have_any();
+  const bool may_have =
+      CandidateSearch(scheduler, worker, steps, kQuickSearchStepsMax).may_have_any();
   worker.idle_at = may_have ? 0 : worker.pool->changes;
   return may_have;
 }
 
 // Builds a batch from the chosen task and the tasks that follow it in the run. Consecutive tasks
 // tend to share expensive setup.
-std::vector<TaskNumber> batch_of(const SchedulerIndex& book, const ChosenTask& choice, size_t max) {
+std::vector<TaskNumber> batch_of(const SchedulerIndex& scheduler, const ChosenTask& choice,
+                                 size_t max) {
   std::vector<TaskNumber> batch = {choice.task};
   if (choice.shape->needs.family.empty() || !choice.is_fresh) {
     return batch;
   }
-  const Run& run = book.runs().at(choice.run);
+  const Run& run = scheduler.runs().at(choice.run);
   const std::set<StartOrder>& line = run.lines.find(choice.shape->key)->second.find("")->second;
   const uint64_t shares = kShares * std::max<uint64_t>(run.pool->cpu, 1);
   const Duration longest = std::clamp(run.record->expected_left / static_cast<int64_t>(shares),
                                       kBatchLeast, kBatchDurationMax);
   const uint64_t unknown_max = std::clamp<uint64_t>(run.waiting / shares, 1, kUnknownMax);
-  const Submit::Task first = book.task_of(run, choice.task).spec;
+  const Submit::Task first = scheduler.task_of(run, choice.task).spec;
   Duration length = first.expected;
   size_t bytes = first.name.size() + first.payload.size();
   uint64_t unknown = length == Duration() ? 1 : 0;
   const uint64_t end = std::min(run.record->tasks, choice.task.value() + kNeighboursMax);
   for (TaskNumber next = choice.task.next(); next.value() <= end && batch.size() < max; ++next) {
-    const Submit::Task task = book.task_of(run, next).spec;
+    const Submit::Task task = scheduler.task_of(run, next).spec;
     length = length + task.expected;
     bytes += task.name.size() + task.payload.size();
     if (task.expected == Duration()) {
@@ -218,16 +225,17 @@ std::vector<TaskNumber> batch_of(const SchedulerIndex& book, const ChosenTask& c
   return batch;
 }
 
-size_t leased_bytes(const SchedulerIndex& book, const Attempt& attempt, std::set<RunNumber>& runs) {
+size_t leased_bytes(const SchedulerIndex& scheduler, const Attempt& attempt,
+                    std::set<RunNumber>& runs) {
   const size_t bytes =
-      book.table().find(task_key(attempt.run, attempt.task, TaskRecordKind::kSpec))->size();
+      scheduler.table().find(task_key(attempt.run, attempt.task, TaskRecordKind::kSpec))->size();
   if (runs.insert(attempt.run).second) {
-    return bytes + book.table().find(run_key(Kind::kShared, attempt.run)).value_or("").size();
+    return bytes + scheduler.table().find(run_key(Kind::kShared, attempt.run)).value_or("").size();
   }
   return bytes;
 }
 
-NewLeases leased_after(const SchedulerIndex& book, const Worker& worker, Sequence after) {
+NewLeases leased_after(const SchedulerIndex& scheduler, const Worker& worker, Sequence after) {
   std::map<uint64_t, std::pair<RunNumber, Sequence>> fresh;
   for (const auto& [key, batch] : worker.batches) {
     if (batch.lease > after.value()) {
@@ -243,25 +251,25 @@ NewLeases leased_after(const SchedulerIndex& book, const Worker& worker, Sequenc
     }
     leased.last = lease;
     for (const TaskNumber task : worker.batches.at(key).tasks) {
-      if (!book.is_stopping({key.first, task, key.second})) {
+      if (!scheduler.is_stopping({key.first, task, key.second})) {
         leased.tasks.push_back({key.first, task, key.second});
-        bytes += leased_bytes(book, leased.tasks.back(), runs);
+        bytes += leased_bytes(scheduler, leased.tasks.back(), runs);
       }
     }
   }
   return leased;
 }
 
-LeaseResult taken_of(const SchedulerIndex& book, const NewLeases& leases) {
+LeaseResult taken_of(const SchedulerIndex& scheduler, const NewLeases& leases) {
   LeaseResult taken{.last = Sequence(leases.last)};
   std::set<RunNumber> seen;
   for (const Attempt& attempt : leases.tasks) {
-    const Run& run = book.runs().at(attempt.run);
-    const Task task = book.task_of(run, attempt.task);
-    taken.tasks.push_back(
-        {attempt, task.spec.name, task.spec.payload, task.course.tries - 1, task.spec.time_limit});
+    const Run& run = scheduler.runs().at(attempt.run);
+    const Task task = scheduler.task_of(run, attempt.task);
+    taken.tasks.push_back({attempt, task.spec.name, task.spec.payload, task.task_status.tries - 1,
+                           task.spec.time_limit});
     if (seen.insert(attempt.run).second) {
-      const auto shared = book.table().find(run_key(Kind::kShared, attempt.run));
+      const auto shared = scheduler.table().find(run_key(Kind::kShared, attempt.run));
       taken.runs.push_back({attempt.run, run.record->name, shared.value_or(std::string_view())});
     }
   }

@@ -31,26 +31,27 @@ struct NewLeases {
 // Occasionally the search starts at a random run, so that runs of low priority do not starve.
 // Adds the work of the search to `steps`. From `steps_max` on, it compares no more requirements
 // with workers.
-[[nodiscard]] std::optional<ChosenTask> choose(const SchedulerIndex& book, const Worker& worker,
-                                               uint64_t& steps, uint64_t steps_max = UINT64_MAX);
+[[nodiscard]] std::optional<ChosenTask> choose(const SchedulerIndex& scheduler,
+                                               const Worker& worker, uint64_t& steps,
+                                               uint64_t steps_max = UINT64_MAX);
 // Returns false if a quick search shows that choose() would find no task for the worker.
-[[nodiscard]] bool may_have_work(const SchedulerIndex& book, const Worker& worker);
+[[nodiscard]] bool may_have_work(const SchedulerIndex& scheduler, const Worker& worker);
 // Returns a batch of at most `max` tasks that the worker can run in one process. The batch has the
 // chosen task, followed by later tasks of the same run.
-[[nodiscard]] std::vector<TaskNumber> batch_of(const SchedulerIndex& book, const ChosenTask& choice,
-                                               size_t max);
+[[nodiscard]] std::vector<TaskNumber> batch_of(const SchedulerIndex& scheduler,
+                                               const ChosenTask& choice, size_t max);
 
 // Returns how many bytes a task adds to the response for a worker. The tasks of a run have common
 // settings, which are sent only once. `runs` tracks the runs whose settings are already counted.
-[[nodiscard]] size_t leased_bytes(const SchedulerIndex& book, const Attempt& attempt,
+[[nodiscard]] size_t leased_bytes(const SchedulerIndex& scheduler, const Attempt& attempt,
                                   std::set<RunNumber>& runs);
 // The leases of a worker are numbered, so that it can ask for those that it has not seen yet.
 // Returns the attempts leased after number `after`, as many as fit into one response. Cancelled
 // attempts are left out.
-[[nodiscard]] NewLeases leased_after(const SchedulerIndex& book, const Worker& worker,
+[[nodiscard]] NewLeases leased_after(const SchedulerIndex& scheduler, const Worker& worker,
                                      Sequence after);
 // Builds the response that hands the leased tasks to the worker. The response contains string views
 // into the state machine's table.
-[[nodiscard]] LeaseResult taken_of(const SchedulerIndex& book, const NewLeases& leases);
+[[nodiscard]] LeaseResult taken_of(const SchedulerIndex& scheduler, const NewLeases& leases);
 
 }  // namespace quorate::service::task

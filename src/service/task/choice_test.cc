@@ -11,7 +11,7 @@ namespace {
 class TaskChoice : public TaskParts {
  protected:
   TaskNumber chosen_for(const Worker& one) {
-    return choose(book, one, steps).value_or(ChosenTask()).task;
+    return choose(scheduler, one, steps).value_or(ChosenTask()).task;
   }
 
   uint64_t steps = 0;
@@ -26,7 +26,7 @@ TEST_F(TaskChoice, tasks_of_unknown_duration_go_first_and_then_the_longest_that_
   lease(run, unknown, worker);
   EXPECT_EQ(chosen_for(worker), longer);
   lease(run, longer, worker);
-  EXPECT_FALSE(choose(book, worker, steps).has_value());
+  EXPECT_FALSE(choose(scheduler, worker, steps).has_value());
 }
 
 TEST_F(TaskChoice, a_task_returns_to_the_worker_on_which_it_failed_only_if_no_other_could_run_it) {
@@ -41,21 +41,21 @@ TEST_F(TaskChoice, a_task_returns_to_the_worker_on_which_it_failed_only_if_no_ot
 }
 
 TEST_F(TaskChoice, an_idle_worker_sees_each_new_task) {
-  EXPECT_FALSE(may_have_work(book, worker));
+  EXPECT_FALSE(may_have_work(scheduler, worker));
   add(run, {.labels = {"gpu"}});
-  EXPECT_FALSE(may_have_work(book, worker));
-  EXPECT_FALSE(may_have_work(book, worker));
+  EXPECT_FALSE(may_have_work(scheduler, worker));
+  EXPECT_FALSE(may_have_work(scheduler, worker));
   add(run);
-  EXPECT_TRUE(may_have_work(book, worker));
+  EXPECT_TRUE(may_have_work(scheduler, worker));
 }
 
 TEST_F(TaskChoice, a_batch_contains_tasks_of_only_one_family) {
   for (const std::string_view family : {"a", "a", "a", "b", "a"}) {
     add(run, {.family = family, .expected = Duration::millis(1)});
   }
-  const ChosenTask choice = *choose(book, worker, steps);
-  EXPECT_EQ(batch_of(book, choice, 10).size(), 3u);
-  EXPECT_EQ(batch_of(book, choice, 2).size(), 2u);
+  const ChosenTask choice = *choose(scheduler, worker, steps);
+  EXPECT_EQ(batch_of(scheduler, choice, 10).size(), 3u);
+  EXPECT_EQ(batch_of(scheduler, choice, 2).size(), 2u);
 }
 
 TEST_F(TaskChoice, new_leases_exclude_known_and_cancelled_attempts) {
@@ -65,7 +65,7 @@ TEST_F(TaskChoice, new_leases_exclude_known_and_cancelled_attempts) {
   const Attempt fresh = lease(run, add(run, {.name = "fresh"}), large);
   const Attempt cancelled = lease(run, add(run), large);
   (void)tasks.end_unrun(run, cancelled.task, Verdict::kCancelled, next());
-  const LeaseResult taken = taken_of(book, leased_after(book, large, known));
+  const LeaseResult taken = taken_of(scheduler, leased_after(scheduler, large, known));
   ASSERT_EQ(taken.tasks.size(), 1u);
   EXPECT_EQ(taken.tasks[0].attempt, fresh);
   EXPECT_EQ(taken.last, Sequence(large.record->leases));

@@ -14,11 +14,11 @@ namespace quorate::service::task {
 // of the old process. The new process lists the attempts that it really has in its first LeaseTasks
 // command, and the other inherited attempts are then requeued.
 Answer Dispatcher::run(const Register& command, const ApplyContext& context) {
-  const Worker* const before = book_.find_worker(command.pool, command.worker);
-  if (before == nullptr && book_.workers() >= limits::kTaskWorkersMax) {
+  const Worker* const before = scheduler_.find_worker(command.pool, command.worker);
+  if (before == nullptr && scheduler_.workers() >= limits::kTaskWorkersMax) {
     return Status(Code::kQuotaExceeded, "the group has reached its limit of workers");
   }
-  Worker& worker = book_.find_or_make_worker(command.pool, command.worker);
+  Worker& worker = scheduler_.find_or_make_worker(command.pool, command.worker);
   Pool& pool = *worker.pool;
   const WorkerRecord old = *worker.record;
   pool.rooms.erase(worker.room());
@@ -38,7 +38,7 @@ Answer Dispatcher::run(const Register& command, const ApplyContext& context) {
   pool.cpu += command.cpu - old.cpu;
   extend(worker, context.at + command.lease);
   ++pool.changes;
-  book_.bump_wake_count();
+  scheduler_.bump_wake_count();
   return RegisterResult{worker.record->instance};
 }
 
@@ -49,14 +49,14 @@ void Dispatcher::extend(Worker& worker, Stamp lease_end) {
   }
   worker.record->lease_end = lease_end;
   due_.add(lease_end, key);
-  book_.touch(worker);
+  scheduler_.touch(worker);
 }
 
 // ---- leasing tasks to workers -------------------------------------------------------------------
 
 Result<NewLeases> Dispatcher::lease_tasks(const LeaseTasks& command, const ApplyContext& context) {
-  RETURN_IF_ERROR(book_.find_instance(command.pool, command.worker, command.instance));
-  Worker* const worker = book_.find_worker(command.pool, command.worker);
+  RETURN_IF_ERROR(scheduler_.find_instance(command.pool, command.worker, command.instance));
+  Worker* const worker = scheduler_.find_worker(command.pool, command.worker);
   Pool& pool = *worker->pool;
   extend(*worker, context.at + worker->record->lease);
   if (command.number < worker->record->last_take) {
@@ -74,13 +74,13 @@ Result<NewLeases> Dispatcher::lease_tasks(const LeaseTasks& command, const Apply
                           seen < limits::kTaskShapesSeenMax && may_search();
        seen += pool.shapes.size()) {
     const std::optional<ChosenTask> choice =
-        choose(book_, *worker, search_steps_, limits::kTaskSearchStepsHardMax);
+        choose(scheduler_, *worker, search_steps_, limits::kTaskSearchStepsHardMax);
     if (!choice.has_value()) {
       break;
     }
     for (const Attempt& attempt :
          lease_batch(*choice, *worker, command.limit - given.size(), context)) {
-      bytes += leased_bytes(book_, attempt, runs);
+      bytes += leased_bytes(scheduler_, attempt, runs);
       given.push_back(attempt);
     }
   }
@@ -91,23 +91,23 @@ Result<NewLeases> Dispatcher::lease_tasks(const LeaseTasks& command, const Apply
 
 std::vector<Attempt> Dispatcher::lease_batch(const ChosenTask& choice, Worker& worker, size_t max,
                                              const ApplyContext& context) {
-  Run& run = *book_.find_run(choice.run);
+  Run& run = *scheduler_.find_run(choice.run);
   const Sequence token = run.next_sequence(context);
   ++worker.record->leases;
   std::vector<Attempt> given;
   // Nothing may yield between the two readings, because a snapshot also adds to the table's steps.
   const uint64_t before = table_.steps();
-  const std::vector<TaskNumber> batch = batch_of(book_, choice, max);
+  const std::vector<TaskNumber> batch = batch_of(scheduler_, choice, max);
   const uint64_t steps = table_.steps() - before;
   search_steps_ += steps + batch.size() * TaskLifecycle::kChangeSteps;
-  book_.yields().add(steps);
+  scheduler_.yields().add(steps);
   for (const TaskNumber task : batch) {
     tasks_.lease(run, task, worker, token, context);
     given.push_back({run.number, task, token});
   }
-  book_.touch(run);
-  book_.touch(worker);
-  book_.bump_wake_count();
+  scheduler_.touch(run);
+  scheduler_.touch(worker);
+  scheduler_.bump_wake_count();
   return given;
 }
 
@@ -115,7 +115,7 @@ std::vector<Attempt> Dispatcher::lease_batch(const ChosenTask& choice, Worker& w
 // processors. One pass is enough: leasing only uses up tasks and resources, so a worker that gets
 // nothing now would get nothing in a second pass.
 void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
-  const Pool* const found = book_.find_pool(pool_name);
+  const Pool* const found = scheduler_.find_pool(pool_name);
   if (found == nullptr || found->order.empty() || found->rooms.empty()) {
     return;
   }
@@ -124,23 +124,23 @@ void Dispatcher::push(std::string_view pool_name, const ApplyContext& context) {
   const bool has_light = std::any_of(pool.shapes.begin(), pool.shapes.end(), [](const auto& each) {
     return each.second.waiting > 0 && each.second.needs.cpu == 0;
   });
-  book_.yields().add(pool.shapes.size() / 4);
+  scheduler_.yields().add(pool.shapes.size() / 4);
   uint64_t left = limits::kTaskPushMax;
   uint64_t seen = 0;
   for (auto at = pool.rooms.begin();
        at != pool.rooms.end() && left > 0 && seen < limits::kTaskShapesSeenMax &&
        !pool.order.empty() && may_search();
        seen += pool.shapes.size()) {
-    book_.yields().add(4);
+    scheduler_.yields().add(4);
     const FreeCapacityKey room = *at;
-    Worker& worker = *book_.find_worker(pool_name, room.worker);
+    Worker& worker = *scheduler_.find_worker(pool_name, room.worker);
     if (worker.cpu_free() == 0 && !has_light) {
       return;  // the workers are sorted, so the rest have no free processor either
     }
     const uint64_t held = worker.running();
     std::optional<ChosenTask> choice;
     if (std::max<uint64_t>(held, worker.batches.size()) < limits::kTaskHeldMax) {
-      choice = choose(book_, worker, search_steps_, limits::kTaskSearchStepsHardMax);
+      choice = choose(scheduler_, worker, search_steps_, limits::kTaskSearchStepsHardMax);
     }
     if (!choice.has_value()) {
       ++at;
@@ -164,13 +164,13 @@ void Dispatcher::compare_held(const LeaseTasks& command, Worker& worker,
     }
     end_stopping(attempt, context);
     if (tasks_.give_back(attempt, context)) {
-      runs_.work(*book_.find_run(attempt.run), context);
+      runs_.work(*scheduler_.find_run(attempt.run), context);
     }
   }
   for (const Attempt& attempt : held) {
-    if (book_.has_run(command.pool, attempt.run) &&
-        tasks_.resume(*book_.find_run(attempt.run), attempt, worker, context)) {
-      runs_.work(*book_.find_run(attempt.run), context);
+    if (scheduler_.has_run(command.pool, attempt.run) &&
+        tasks_.resume(*scheduler_.find_run(attempt.run), attempt, worker, context)) {
+      runs_.work(*scheduler_.find_run(attempt.run), context);
     }
   }
 }
@@ -181,16 +181,16 @@ Answer Dispatcher::run(const ReturnTasks& command, const ApplyContext& context) 
   ReturnResult returned;
   std::set<RunNumber> runs;
   for (const Attempt& attempt : command.attempts) {
-    if (!book_.has_run(command.pool, attempt.run)) {
+    if (!scheduler_.has_run(command.pool, attempt.run)) {
       continue;
     }
     end_stopping(attempt, context);
-    const std::string worker(book_.course_of(attempt.run, attempt.task).last.worker);
+    const std::string worker(scheduler_.task_status_of(attempt.run, attempt.task).last.worker);
     if (!tasks_.give_back(attempt, context)) {
       continue;
     }
     ++returned.count;
-    Run& run = *book_.find_run(attempt.run);
+    Run& run = *scheduler_.find_run(attempt.run);
     if (command.unfit && runs.insert(attempt.run).second) {
       const Sequence instance = run.pool->workers.find(worker)->second.record->instance;
       run.unfit[worker] = instance;
@@ -204,52 +204,52 @@ Answer Dispatcher::run(const ReturnTasks& command, const ApplyContext& context) 
 
 Answer Dispatcher::run(const Report& command, const ApplyContext& context) {
   ReportResult reported;
-  reported.fates.reserve(command.results.size());
+  reported.dispositions.reserve(command.results.size());
   for (const TaskResult& result : command.results) {
-    reported.fates.push_back(report(command.pool, result, context));
+    reported.dispositions.push_back(report(command.pool, result, context));
   }
   return reported;
 }
 
 Disposition Dispatcher::report(std::string_view pool, const TaskResult& result,
                                const ApplyContext& context) {
-  if (!book_.has_run(pool, result.attempt.run)) {
+  if (!scheduler_.has_run(pool, result.attempt.run)) {
     return Disposition::kUnknown;
   }
   end_stopping(result.attempt, context);
   // If a client has dropped the run, end_stopping() may just have deleted the Run object.
-  Run* const run = book_.find_run(result.attempt.run);
+  Run* const run = scheduler_.find_run(result.attempt.run);
   if (run == nullptr || !has_task(*run, result.attempt.task)) {
     return Disposition::kUnknown;
   }
-  const Disposition fate = tasks_.report(*run, result, context);
-  if (fate == Disposition::kCounted || fate == Disposition::kRepeated) {
+  const Disposition disposition = tasks_.report(*run, result, context);
+  if (disposition == Disposition::kCounted || disposition == Disposition::kRepeated) {
     runs_.work(*run, context);
   }
-  return fate;
+  return disposition;
 }
 
 void Dispatcher::end_stopping(const Attempt& attempt, const ApplyContext& context) {
-  Run* const run = book_.find_run(attempt.run);
+  Run* const run = scheduler_.find_run(attempt.run);
   if (run != nullptr && tasks_.end_stopping(*run, attempt)) {
     runs_.work(*run, context);
   }
 }
 
 Answer Dispatcher::run(const Drain& command, const ApplyContext&) {
-  Worker* const worker = book_.find_worker(command.pool, command.worker);
+  Worker* const worker = scheduler_.find_worker(command.pool, command.worker);
   if (worker == nullptr) {
     return no_such_worker();
   }
   worker->record->draining = !command.undo;
   ++worker->pool->changes;
-  book_.touch(*worker);
-  book_.bump_wake_count();
+  scheduler_.touch(*worker);
+  scheduler_.bump_wake_count();
   return DrainResult{worker->running()};
 }
 
 Answer Dispatcher::run(const Leave& command, const ApplyContext& context) {
-  Worker* const worker = book_.find_worker(command.pool, command.worker);
+  Worker* const worker = scheduler_.find_worker(command.pool, command.worker);
   if (worker == nullptr) {
     return no_such_worker();
   }
@@ -275,7 +275,7 @@ void Dispatcher::run_due(Worker& worker, const RenewedLeases& renewed,
 uint64_t Dispatcher::remove(Worker& worker, const ApplyContext& context) {
   const std::vector<Attempt> lost = worker.attempts();
   for (const Attempt& attempt : lost) {
-    Run& run = *book_.find_run(attempt.run);
+    Run& run = *scheduler_.find_run(attempt.run);
     if (!tasks_.end_stopping(run, attempt)) {
       tasks_.lose(run, attempt.task, context);
     }
@@ -283,8 +283,8 @@ uint64_t Dispatcher::remove(Worker& worker, const ApplyContext& context) {
   }
   runs_.spend(lost.size());
   due_.remove(worker.record->lease_end, worker_key(worker.pool->name, worker.name));
-  book_.forget(worker);
-  book_.bump_wake_count();
+  scheduler_.forget(worker);
+  scheduler_.bump_wake_count();
   return lost.size();
 }
 
@@ -293,7 +293,7 @@ bool Dispatcher::restore(const KeyParts& parts, std::string_view record) {
   if (!read_value(record, stored) || stored.lease_end == Stamp::never()) {
     return false;
   }
-  Worker& worker = book_.find_or_make_worker(parts.pool, parts.name);
+  Worker& worker = scheduler_.find_or_make_worker(parts.pool, parts.name);
   worker.record = OwnedVerb<WorkerRecord>(stored);
   worker.pool->cpu += stored.cpu;
   worker.pool->use(worker, 0);

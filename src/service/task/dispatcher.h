@@ -31,9 +31,9 @@ struct LostWorkers {
 
 class Dispatcher {
  public:
-  Dispatcher(Table& table, DeadlineQueue& due, SchedulerIndex& book, TaskLifecycle& tasks,
+  Dispatcher(Table& table, DeadlineQueue& due, SchedulerIndex& scheduler, TaskLifecycle& tasks,
              RunLifecycle& runs)
-      : table_(table), due_(due), book_(book), tasks_(tasks), runs_(runs) {}
+      : table_(table), due_(due), scheduler_(scheduler), tasks_(tasks), runs_(runs) {}
 
   // Must be called before each command, to renew its budget (limits::kTaskSearchStepsMax).
   void begin() { search_steps_ = 0; }
@@ -77,7 +77,7 @@ class Dispatcher {
 
   Table& table_;
   DeadlineQueue& due_;
-  SchedulerIndex& book_;
+  SchedulerIndex& scheduler_;
   TaskLifecycle& tasks_;
   RunLifecycle& runs_;
   LostWorkers lost_workers_;

@@ -21,8 +21,8 @@ class TaskDispatcher : public TaskParts {
     return dispatcher.lease_tasks(command, next())->tasks;
   }
 
-  RunLifecycle runs{table, due, book, tasks};
-  Dispatcher dispatcher{table, due, book, tasks, runs};
+  RunLifecycle runs{table, due, scheduler, tasks};
+  Dispatcher dispatcher{table, due, scheduler, tasks, runs};
 };
 
 TEST_F(TaskDispatcher, a_task_whose_response_was_lost_is_leased_again) {
@@ -31,7 +31,7 @@ TEST_F(TaskDispatcher, a_task_whose_response_was_lost_is_leased_again) {
   const std::vector<Attempt> again = lease_tasks({.worker = "w", .number = 2});
   ASSERT_EQ(again.size(), 1u);
   EXPECT_NE(again, lost);
-  EXPECT_EQ(book.course_of(run.number, task).tries, 1u);
+  EXPECT_EQ(scheduler.task_status_of(run.number, task).tries, 1u);
   EXPECT_TRUE(lease_tasks({.worker = "w", .number = 1}).empty()) << "a late take changes nothing";
   EXPECT_TRUE(lease_tasks({.worker = "w", .number = 3, .held = again}).empty());
   EXPECT_EQ(worker.attempts(), again);
@@ -45,7 +45,7 @@ TEST_F(TaskDispatcher, a_task_is_pushed_to_the_worker_with_the_largest_number_of
     add(run);
   }
   dispatcher.push(kDefaultPool, next());
-  EXPECT_EQ(book.find_worker(kDefaultPool, "v")->running(), 3u);
+  EXPECT_EQ(scheduler.find_worker(kDefaultPool, "v")->running(), 3u);
   EXPECT_EQ(worker.running(), 1u);
 }
 
@@ -77,12 +77,12 @@ class TaskSearch : public TaskDispatcher {
 };
 
 TEST_F(TaskSearch, a_long_fruitless_search_is_not_repeated_until_a_task_is_added) {
-  const Worker& large = *book.find_worker(kDefaultPool, "large");
-  EXPECT_TRUE(may_have_work(book, large));
+  const Worker& large = *scheduler.find_worker(kDefaultPool, "large");
+  EXPECT_TRUE(may_have_work(scheduler, large));
   EXPECT_EQ(take_in_same_entry("large"), 0u);
-  EXPECT_FALSE(may_have_work(book, large));
+  EXPECT_FALSE(may_have_work(scheduler, large));
   add(run);
-  EXPECT_TRUE(may_have_work(book, large));
+  EXPECT_TRUE(may_have_work(scheduler, large));
 }
 
 TEST_F(TaskSearch, earlier_searches_count_against_the_entry_budget_but_hide_no_task) {
@@ -90,7 +90,7 @@ TEST_F(TaskSearch, earlier_searches_count_against_the_entry_budget_but_hide_no_t
   for (int count = 0; count < 20; ++count) {
     EXPECT_EQ(take_in_same_entry("large"), 0u);
   }
-  EXPECT_GT(book.yields().total(), kEntryOwnStepsMax);
+  EXPECT_GT(scheduler.yields().total(), kEntryOwnStepsMax);
   EXPECT_EQ(take_in_same_entry("w"), 1u);
 }
 
@@ -103,7 +103,7 @@ TEST_F(TaskDispatcher, a_worker_is_lost_only_without_a_heartbeat) {
   EXPECT_EQ(due.next(), context.at + Duration::seconds(9));
   context.at = due.next();
   dispatcher.run_due(worker, RenewedLeases({}), next());
-  EXPECT_EQ(book.workers(), 0u);
+  EXPECT_EQ(scheduler.workers(), 0u);
   EXPECT_EQ(dispatcher.lost_workers().last_name, "w");
   EXPECT_EQ(state_of(task), TaskState::kWaiting);
   EXPECT_TRUE(due.empty());
@@ -114,17 +114,17 @@ TEST_F(TaskDispatcher, a_dropped_run_ends_when_its_last_process_is_reported) {
   const Attempt attempt = lease_tasks({.worker = "w"}).at(0);
   runs.run(Cancel{.run = "r"}, next());
   runs.run(Drop{.run = "r"}, next());
-  EXPECT_EQ(book.runs().size(), 1u);
+  EXPECT_EQ(scheduler.runs().size(), 1u);
   const Answer answer = dispatcher.run(
       Report{.results = {{.attempt = attempt, .verdict = Verdict::kPassed}}}, next());
-  EXPECT_EQ(std::get<ReportResult>(answer).fates, std::vector{Disposition::kUnknown});
-  EXPECT_TRUE(book.runs().empty());
+  EXPECT_EQ(std::get<ReportResult>(answer).dispositions, std::vector{Disposition::kUnknown});
+  EXPECT_TRUE(scheduler.runs().empty());
   EXPECT_EQ(worker.cpu_free(), 2u);
 }
 
 TEST_F(TaskDispatcher, the_number_of_workers_per_group_is_limited) {
-  while (book.workers() < limits::kTaskWorkersMax) {
-    make_worker(std::to_string(book.workers()), 1);
+  while (scheduler.workers() < limits::kTaskWorkersMax) {
+    make_worker(std::to_string(scheduler.workers()), 1);
   }
   EXPECT_EQ(refusal_of(dispatcher.run(Register{.worker = "new"}, next())), Code::kQuotaExceeded);
   EXPECT_EQ(refusal_of(dispatcher.run(Register{.worker = "w"}, next())), Code::kOk);

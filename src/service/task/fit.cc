@@ -114,7 +114,7 @@ std::string room_text(const Pool& pool, const Requirements& needs) {
 
 // Builds the explanation of why a task is waiting. `why` is truncated, because it may name 64 long
 // labels and resources, and one response may list thousands of tasks.
-WaitReason holdup_of(std::string why, bool is_stuck) {
+WaitReason wait_reason_of(std::string why, bool is_stuck) {
   constexpr size_t kBytesMax = 300;
   if (why.size() > kBytesMax) {
     why.resize(kBytesMax);
@@ -164,9 +164,9 @@ std::vector<WaitReason> WaitExplainer::of(const Run& run) {
   std::map<std::pair<bool, std::string>, uint64_t> counts;
   for (auto at = run.lines.begin(); at != run.lines.end() && seen_ < limits::kTaskWhySeenMax;
        ++at) {
-    const WaitReason& holdup = of(run, run.pool->shapes.find(at->first)->second);
+    const WaitReason& wait_reason = of(run, run.pool->shapes.find(at->first)->second);
     for (const auto& [avoided, turns] : at->second) {
-      counts[{!holdup.is_stuck, holdup.why.text}] += turns.size();
+      counts[{!wait_reason.is_stuck, wait_reason.why.text}] += turns.size();
     }
   }
   counts[{true, std::string(kWhyDelayed)}] = run.delayed.size();
@@ -204,18 +204,18 @@ WaitReason WaitExplainer::diagnose(const Run& run, const Requirements& needs) {
   }
   switch (least) {
     case MismatchReason::kNoWorker:
-      return holdup_of("the pool " + readable(run.pool->name) + " has no worker", true);
-    case MismatchReason::kLabels: return holdup_of(labels_text(needs, missing), true);
+      return wait_reason_of("the pool " + readable(run.pool->name) + " has no worker", true);
+    case MismatchReason::kLabels: return wait_reason_of(labels_text(needs, missing), true);
     case MismatchReason::kSize:
-      return holdup_of("no worker is large enough (" + size_text(needs) + ")", true);
+      return wait_reason_of("no worker is large enough (" + size_text(needs) + ")", true);
     case MismatchReason::kUnfit:
-      return holdup_of("the workers that fit have refused the run", true);
+      return wait_reason_of("the workers that fit have refused the run", true);
     case MismatchReason::kDraining:
-      return holdup_of("the workers that fit take no more tasks", true);
-    case MismatchReason::kRoom: return holdup_of(room_text(*run.pool, needs), false);
+      return wait_reason_of("the workers that fit take no more tasks", true);
+    case MismatchReason::kRoom: return wait_reason_of(room_text(*run.pool, needs), false);
     case MismatchReason::kNone: break;
   }
-  return holdup_of("a worker has room, but has not taken the task yet", false);
+  return wait_reason_of("a worker has room, but has not taken the task yet", false);
 }
 
 }  // namespace quorate::service::task

@@ -49,7 +49,7 @@ class TaskLimitsTest : public ::testing::Test {
       results.push_back(result);
       results.back().attempt = lease.attempt;
     }
-    EXPECT_EQ(apply(Report{.results = results})->fates.size(), limit);
+    EXPECT_EQ(apply(Report{.results = results})->dispositions.size(), limit);
   }
   // Applies due commands as the leader does.
   void run_due(Duration silence) {

@@ -204,20 +204,20 @@ class Walk {
     }
     const bool is_open = entry.state == TaskState::kRunning ||
                          (entry.state == TaskState::kWaiting && entry.verdict == Verdict::kLost);
-    const Disposition fate = report(entry.attempt, verdict);
+    const Disposition disposition = report(entry.attempt, verdict);
     if (!is_open) {
-      ASSERT_EQ(fate, Disposition::kKnown);
+      ASSERT_EQ(disposition, Disposition::kKnown);
       return;
     }
     model_.record_result(entry, verdict);
-    ASSERT_EQ(fate,
+    ASSERT_EQ(disposition,
               entry.state == TaskState::kEnded ? Disposition::kCounted : Disposition::kRepeated);
-    counted_ += fate == Disposition::kCounted ? 1 : 0;
+    counted_ += disposition == Disposition::kCounted ? 1 : 0;
   }
   Disposition report(const Attempt& attempt, Verdict verdict) {
     return std::get<ReportResult>(
                apply(Report{.results = {{.attempt = attempt, .verdict = verdict}}}))
-        .fates.front();
+        .dispositions.front();
   }
 
   // Hands back only first attempts. A transcript covers later ones.

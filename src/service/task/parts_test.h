@@ -19,10 +19,10 @@ class TaskParts : public ::testing::Test {
     return context;
   }
   task::Run& make_run(std::string_view name) {
-    return **book.find_or_make(kDefaultPool, name, context);
+    return **scheduler.find_or_make(kDefaultPool, name, context);
   }
   Worker& make_worker(std::string_view name, uint64_t cpu) {
-    Worker& made = book.find_or_make_worker(kDefaultPool, name);
+    Worker& made = scheduler.find_or_make_worker(kDefaultPool, name);
     made.record->cpu = cpu;
     made.pool->cpu += cpu;
     return made;
@@ -39,10 +39,12 @@ class TaskParts : public ::testing::Test {
     return {of.number, task, token};
   }
   Disposition report(const Attempt& attempt, Verdict verdict) {
-    return tasks.report(*book.find_run(attempt.run), {.attempt = attempt, .verdict = verdict},
+    return tasks.report(*scheduler.find_run(attempt.run), {.attempt = attempt, .verdict = verdict},
                         next());
   }
-  TaskState state_of(TaskNumber task) const { return book.course_of(run.number, task).state; }
+  TaskState state_of(TaskNumber task) const {
+    return scheduler.task_status_of(run.number, task).state;
+  }
   static Code refusal_of(const Answer& answer) {
     const Status* const status = std::get_if<Status>(&answer);
     return status == nullptr ? Code::kOk : status->code();
@@ -51,9 +53,9 @@ class TaskParts : public ::testing::Test {
   ApplyContext context{Stamp() + Duration::seconds(100), {}};
   Table table;
   DeadlineQueue due;
-  SchedulerIndex book{table, limits::kTaskBytesMax};
+  SchedulerIndex scheduler{table, limits::kTaskBytesMax};
   SuiteHistory suites{table};
-  TaskLifecycle tasks{table, due, book, suites};
+  TaskLifecycle tasks{table, due, scheduler, suites};
   task::Run& run = make_run("r");
   Worker& worker = make_worker("w", 2);
 };

@@ -15,11 +15,11 @@ bool parse_task_key(Reader& reader, KeyParts& parts) {
   parts.run = RunNumber(__builtin_bswap64(reader.u64()));
   parts.task = TaskNumber(__builtin_bswap32(reader.u32()));
   const uint8_t part = reader.u8();
-  if (!reader.ok() || part > static_cast<uint8_t>(TaskRecordKind::kTry)) {
+  if (!reader.ok() || part > static_cast<uint8_t>(TaskRecordKind::kAttemptRecord)) {
     return false;
   }
   parts.part = static_cast<TaskRecordKind>(part);
-  if (parts.part == TaskRecordKind::kTry) {
+  if (parts.part == TaskRecordKind::kAttemptRecord) {
     parts.token = Sequence(__builtin_bswap64(reader.u64()));
   }
   return reader.done() && !parts.run.none() && !parts.task.none();
@@ -57,7 +57,7 @@ std::string task_key(RunNumber run, TaskNumber task, TaskRecordKind part) {
 }
 
 std::string try_key(const Attempt& attempt) {
-  std::string key = task_key(attempt.run, attempt.task, TaskRecordKind::kTry);
+  std::string key = task_key(attempt.run, attempt.task, TaskRecordKind::kAttemptRecord);
   Writer(key).u64(__builtin_bswap64(attempt.token.value()));
   return key;
 }

@@ -36,7 +36,7 @@ enum class Kind : char {
   kTask = 5,
   kTest = 6,
 };
-enum class TaskRecordKind : uint8_t { kSpec = 0, kCourse = 1, kTry = 2 };
+enum class TaskRecordKind : uint8_t { kSpec = 0, kStatus = 1, kAttemptRecord = 2 };
 
 struct KeyParts {
   Kind kind = Kind::kTotals;

@@ -99,7 +99,7 @@ void finish_if_done(Run& run, const ApplyContext& context) {
 // if the run already has a task at a position, the submitted task is skipped and counted as
 // `known`.
 Answer RunLifecycle::run(const Submit& command, const ApplyContext& context) {
-  const Run* const before = book_.find_run(command.pool, command.run);
+  const Run* const before = scheduler_.find_run(command.pool, command.run);
   const uint64_t there = before == nullptr ? 0 : before->record->tasks;
   const uint64_t first = command.first == 0 ? there + 1 : command.first;
   if (first > there + 1) {
@@ -110,7 +110,7 @@ Answer RunLifecycle::run(const Submit& command, const ApplyContext& context) {
   const size_t known = std::min<uint64_t>(command.tasks.size(), there + 1 - first);
   RETURN_IF_ERROR(check_tasks(before, command, first, known));
   RETURN_IF_ERROR(check_shared(before, command.plan));
-  const Result<Run*> made = book_.find_or_make(command.pool, command.run, context);
+  const Result<Run*> made = scheduler_.find_or_make(command.pool, command.run, context);
   RETURN_IF_ERROR(made);
   Run& run = **made;
   configure(run, command.plan);
@@ -178,7 +178,7 @@ Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t
                                               ": let them wait for an intermediate task");
     }
   }
-  const Pool* const pool = book_.find_pool(command.pool);
+  const Pool* const pool = scheduler_.find_pool(command.pool);
   if (pool != nullptr) {
     std::erase_if(needs, [pool](const std::string& key) { return pool->shapes.contains(key); });
   }
@@ -187,7 +187,7 @@ Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t
     return Status(Code::kQuotaExceeded,
                   "the tasks of the pool have too many different requirements");
   }
-  if (!book_.has_room(bytes)) {
+  if (!scheduler_.has_room(bytes)) {
     return full_of("bytes of tasks");
   }
   return Status::success();
@@ -200,7 +200,7 @@ Status RunLifecycle::check_shared(const Run* run, const SettingsUpdate& plan) co
   const auto before =
       run == nullptr ? std::nullopt : table_.find(run_key(Kind::kShared, run->number));
   const size_t old = before.value_or("").size();
-  if (size > old && !book_.has_room(size - old)) {
+  if (size > old && !scheduler_.has_room(size - old)) {
     return Status(Code::kQuotaExceeded,
                   "the group has no room for 'shared': drop runs that have ended");
   }
@@ -208,7 +208,7 @@ Status RunLifecycle::check_shared(const Run* run, const SettingsUpdate& plan) co
 }
 
 void RunLifecycle::configure(Run& run, const SettingsUpdate& plan) {
-  book_.touch(run);
+  scheduler_.touch(run);
   if (plan == SettingsUpdate()) {
     schedule(run);
     return;
@@ -234,13 +234,13 @@ void RunLifecycle::configure(Run& run, const SettingsUpdate& plan) {
 }
 
 Answer RunLifecycle::run(const Configure& command, const ApplyContext& context) {
-  const Run* const before = book_.find_run(command.pool, command.run);
+  const Run* const before = scheduler_.find_run(command.pool, command.run);
   const bool is_new = before == nullptr;
   RETURN_IF_ERROR(check_shared(before, command.plan));
-  const Result<Run*> made = book_.find_or_make(command.pool, command.run, context);
+  const Result<Run*> made = scheduler_.find_or_make(command.pool, command.run, context);
   RETURN_IF_ERROR(made);
   configure(**made, command.plan);
-  book_.bump_wake_count();
+  scheduler_.bump_wake_count();
   return ConfigureResult{is_new};
 }
 
@@ -248,17 +248,17 @@ Answer RunLifecycle::run(const Configure& command, const ApplyContext& context) 
 
 // Copies the tasks into a new run with the same settings. The old run keeps its results.
 Answer RunLifecycle::run(const Rerun& command, const ApplyContext& context) {
-  const Run* const old = book_.find_run(command.pool, command.run);
+  const Run* const old = scheduler_.find_run(command.pool, command.run);
   if (old == nullptr) {
     return no_such_run();
   }
-  const std::string name =
-      std::string(command.run) + "-retry-" + std::to_string(book_.totals().last_run.next().value());
+  const std::string name = std::string(command.run) + "-retry-" +
+                           std::to_string(scheduler_.totals().last_run.next().value());
   if (name.size() > limits::kNameBytesMax) {
     return Status(Code::kTooLarge,
                   "the name of the run is too long to derive the name of a retry from it");
   }
-  if (book_.find_run(command.pool, name) != nullptr) {
+  if (scheduler_.find_run(command.pool, name) != nullptr) {
     return Status(Code::kAlreadyExists, "the name for the retry is taken: drop the run " + name);
   }
   const Settings& settings = old->record->settings;
@@ -295,23 +295,24 @@ Answer RunLifecycle::run(const Rerun& command, const ApplyContext& context) {
   if (std::holds_alternative<Status>(answer)) {
     return answer;
   }
-  return RerunResult{book_.find_run(command.pool, name)->record->name};
+  return RerunResult{scheduler_.find_run(command.pool, name)->record->name};
 }
 
 Result<Submit::Task> RunLifecycle::task_to_retry(const Run& run, TaskNumber number) const {
   if (!has_task(run, number)) {
     return Status(Code::kNotFound, "the run has no such task");
   }
-  Task task = book_.task_of(run, number);
+  Task task = scheduler_.task_of(run, number);
   const std::string title = "task " + std::to_string(number.value());
-  if (task.course.state != TaskState::kEnded) {
+  if (task.task_status.state != TaskState::kEnded) {
     return Status(Code::kPreconditionFailed, title + " has not ended");
   }
   for (const auto* const list : {&task.spec.after_success, &task.spec.after}) {
     for (const TaskNumber other : *list) {
-      const TaskStatus course = book_.course_of(run.number, other);
-      const bool has_ended = course.state == TaskState::kEnded;
-      if (!has_ended || (list == &task.spec.after_success && !is_success(course.last.verdict))) {
+      const TaskStatus task_status = scheduler_.task_status_of(run.number, other);
+      const bool has_ended = task_status.state == TaskState::kEnded;
+      if (!has_ended ||
+          (list == &task.spec.after_success && !is_success(task_status.last.verdict))) {
         return Status(Code::kPreconditionFailed,
                       title + " needs task " + std::to_string(other.value()) + ", which has not " +
                           (has_ended ? "succeeded" : "ended"));
@@ -324,7 +325,7 @@ Result<Submit::Task> RunLifecycle::task_to_retry(const Run& run, TaskNumber numb
 // ---- cancelling ---------------------------------------------------------------------------------
 
 Answer RunLifecycle::run(const Cancel& command, const ApplyContext& context) {
-  Run* const run = book_.find_run(command.pool, command.run);
+  Run* const run = scheduler_.find_run(command.pool, command.run);
   if (run == nullptr) {
     return no_such_run();
   }
@@ -342,8 +343,8 @@ Answer RunLifecycle::run(const Cancel& command, const ApplyContext& context) {
   }
   uint64_t count = 0;
   for (const TaskNumber task : command.tasks) {
-    const TaskStatus course = book_.course_of(run->number, task);
-    if (course.state != TaskState::kEnded) {
+    const TaskStatus task_status = scheduler_.task_status_of(run->number, task);
+    if (task_status.state != TaskState::kEnded) {
       spend(tasks_.end_unrun(*run, task, Verdict::kCancelled, context));
       ++count;
     }
@@ -353,7 +354,7 @@ Answer RunLifecycle::run(const Cancel& command, const ApplyContext& context) {
 }
 
 Answer RunLifecycle::run(const Drop& command, const ApplyContext& context) {
-  Run* const run = book_.find_run(command.pool, command.run);
+  Run* const run = scheduler_.find_run(command.pool, command.run);
   if (run == nullptr) {
     return no_such_run();
   }
@@ -367,7 +368,7 @@ Answer RunLifecycle::run(const Drop& command, const ApplyContext& context) {
 void RunLifecycle::drop(Run& run, const ApplyContext& context) {
   run.record->dropped = true;
   run.pool->names.erase(run.pool->names.find(run.record->name));
-  book_.touch(run);
+  scheduler_.touch(run);
   work(run, context);
 }
 
@@ -377,9 +378,9 @@ void RunLifecycle::drop(Run& run, const ApplyContext& context) {
 // is done. A dropped run is deleted, but only when no worker can still be running one of its tasks,
 // because such a task holds resources and locks.
 void RunLifecycle::work(Run& run, const ApplyContext& context) {
-  book_.bump_wake_count();
+  scheduler_.bump_wake_count();
   ++run.pool->changes;
-  book_.touch(run);
+  scheduler_.touch(run);
   run.record->changed_at = context.at;
   if (run.record->dropped) {
     if (!run.stopping.empty() || !purge(run)) {
@@ -422,7 +423,7 @@ bool RunLifecycle::purge(Run& run) {
     due_.remove(run.deadline, run_key(Kind::kRun, run.number));
   }
   table_.erase(run_key(Kind::kShared, run.number));
-  book_.forget(run);
+  scheduler_.forget(run);
   return true;
 }
 
@@ -452,8 +453,8 @@ void RunLifecycle::schedule(Run& run) {
 }
 
 void RunLifecycle::schedule_all() {
-  for (const auto& [number, run] : book_.runs()) {
-    schedule(*book_.find_run(number));
+  for (const auto& [number, run] : scheduler_.runs()) {
+    schedule(*scheduler_.find_run(number));
   }
 }
 

@@ -20,8 +20,8 @@ namespace quorate::service::task {
 
 class RunLifecycle {
  public:
-  RunLifecycle(Table& table, DeadlineQueue& due, SchedulerIndex& book, TaskLifecycle& tasks)
-      : table_(table), due_(due), book_(book), tasks_(tasks) {}
+  RunLifecycle(Table& table, DeadlineQueue& due, SchedulerIndex& scheduler, TaskLifecycle& tasks)
+      : table_(table), due_(due), scheduler_(scheduler), tasks_(tasks) {}
 
   // Large runs are cancelled or erased over several commands, to keep each command short. Sets how
   // many tasks the next command may cancel or erase. Called before each command.
@@ -60,7 +60,7 @@ class RunLifecycle {
 
   Table& table_;
   DeadlineQueue& due_;
-  SchedulerIndex& book_;
+  SchedulerIndex& scheduler_;
   TaskLifecycle& tasks_;
   uint64_t steps_left_ = 0;
 };

@@ -24,7 +24,7 @@ class TaskRuns : public TaskParts {
   }
 
   const std::vector<Submit::Task> three{3};
-  RunLifecycle runs{table, due, book, tasks};
+  RunLifecycle runs{table, due, scheduler, tasks};
 };
 
 TEST_F(TaskRuns, a_submission_may_be_repeated_but_must_leave_no_gap) {
@@ -36,7 +36,7 @@ TEST_F(TaskRuns, a_submission_may_be_repeated_but_must_leave_no_gap) {
             Code::kPreconditionFailed);
   EXPECT_EQ(refusal_of(apply(Submit{.run = "new", .tasks = {{.after = {TaskNumber(1)}}}})),
             Code::kInvalidArgument);
-  EXPECT_EQ(book.runs().size(), 1u) << "a refusal makes no run";
+  EXPECT_EQ(scheduler.runs().size(), 1u) << "a refusal makes no run";
 }
 
 TEST_F(TaskRuns, a_cancelled_run_has_background_work_until_its_last_task_has_ended) {
@@ -55,10 +55,10 @@ TEST_F(TaskRuns, a_dropped_run_frees_its_name_at_once_and_its_records_incrementa
   apply(Submit{.run = "r", .tasks = three, .plan = {.shared = "text"}});
   apply(Cancel{.run = "r"});
   apply(Drop{.run = "r"}, 2);
-  EXPECT_EQ(book.find_run(kDefaultPool, "r"), nullptr);
-  EXPECT_EQ(book.runs().size(), 1u);
+  EXPECT_EQ(scheduler.find_run(kDefaultPool, "r"), nullptr);
+  EXPECT_EQ(scheduler.runs().size(), 1u);
   work(2);
-  EXPECT_TRUE(book.runs().empty());
+  EXPECT_TRUE(scheduler.runs().empty());
   EXPECT_TRUE(due.empty());
   EXPECT_EQ(table.size(), 0u);
 }

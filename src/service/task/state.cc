@@ -17,10 +17,10 @@ namespace quorate::service::task {
 Answer State::apply(const Command& command, const ApplyContext& context) {
   runs_.begin();
   dispatcher_.begin();
-  book_.yields().reset(context.yielder);
+  scheduler_.yields().reset(context.yielder);
   Answer answer = std::visit([&](const auto& verb) { return run(verb, context); }, command);
-  book_.yields().reset(nullptr);
-  book_.save(suites_.hand());
+  scheduler_.yields().reset(nullptr);
+  scheduler_.save(suites_.hand());
   return answer;
 }
 
@@ -43,8 +43,9 @@ Answer State::run(const V& command, const ApplyContext& context) {
 Answer State::run(const LeaseTasks& command, const ApplyContext& context) {
   const Result<NewLeases> leases = dispatcher_.lease_tasks(command, context);
   RETURN_IF_ERROR(leases);
-  book_.save(suites_.hand());  // write first: a later write would invalidate the result's views
-  return taken_of(book_, *leases);
+  scheduler_.save(
+      suites_.hand());  // write first: a later write would invalidate the result's views
+  return taken_of(scheduler_, *leases);
 }
 
 // ---- timers -------------------------------------------------------------------------------------
@@ -67,10 +68,10 @@ std::string State::run_first_due(const RenewedLeases& renewed, const ApplyContex
   const bool is_key = parse_key(key, parts);
   ASSERT(is_key);
   if (parts.kind == Kind::kWorker) {
-    dispatcher_.run_due(*book_.find_worker(parts.pool, parts.name), renewed, context);
+    dispatcher_.run_due(*scheduler_.find_worker(parts.pool, parts.name), renewed, context);
     return std::string(parts.pool);
   }
-  Run& run = *book_.find_run(parts.run);
+  Run& run = *scheduler_.find_run(parts.run);
   std::string pool(run.pool->name);  // the pool may be deleted with its last run
   if (parts.kind == Kind::kRun) {
     runs_.pass_deadline(run, context);
@@ -94,7 +95,7 @@ ExpiryStep State::due_step(Stamp now, const HeartbeatView& heard) const {
     KeyParts parts;
     (void)parse_key(item, parts);
     return parts.kind == Kind::kWorker
-               ? std::optional(book_.find_worker(parts.pool, parts.name)->record->lease)
+               ? std::optional(scheduler_.find_worker(parts.pool, parts.name)->record->lease)
                : std::nullopt;
   };
   return step_beside_workers<Command>(
@@ -103,7 +104,7 @@ ExpiryStep State::due_step(Stamp now, const HeartbeatView& heard) const {
 
 void State::subjects(const Query& query, std::vector<std::string>& out) const {
   if (const Heartbeat* const beat = std::get_if<Heartbeat>(&query)) {
-    const Worker* const worker = book_.find_worker(beat->pool, beat->worker);
+    const Worker* const worker = scheduler_.find_worker(beat->pool, beat->worker);
     if (worker != nullptr &&
         (beat->instance.none() || beat->instance == worker->record->instance)) {
       out.push_back(worker_key(beat->pool, beat->worker));
@@ -118,7 +119,7 @@ bool State::has_subject(std::string_view subject) const { return table_.find(sub
 void State::restore_begin() {
   table_.restore_begin();
   due_.clear();
-  book_.clear();
+  scheduler_.clear();
   suites_.clear();
 }
 
@@ -139,14 +140,14 @@ bool State::on_restored(std::string_view key, std::string_view record) {
     case Kind::kTotals: {
       Totals totals;
       const bool is_valid = read_value(record, totals);
-      book_.restore(totals);
+      scheduler_.restore(totals);
       suites_.restore_hand(totals.hand);
       return is_valid;
     }
     case Kind::kWorker: return dispatcher_.restore(parts, record);
     case Kind::kRun:
     case Kind::kShared:
-    case Kind::kUnfit: return book_.restore(parts, record);
+    case Kind::kUnfit: return scheduler_.restore(parts, record);
     case Kind::kTask: return tasks_.restore(parts, record);
     case Kind::kTest: return suites_.restore(record);
   }
@@ -158,7 +159,7 @@ bool State::on_restored(std::string_view key, std::string_view record) {
 void State::check_invariants() const {
   table_.check_invariants();
   due_.check_invariants();
-  book_.check_invariants();
+  scheduler_.check_invariants();
   State fresh;
   for (Table::Cursor at = table_.first(); at.valid(); at.next()) {
     fresh.table_.put(at.key(), at.record());
@@ -166,14 +167,14 @@ void State::check_invariants() const {
     ASSERT(is_sane);
   }
   fresh.runs_.schedule_all();
-  ASSERT(fresh.book_.describe() == book_.describe(),
+  ASSERT(fresh.scheduler_.describe() == scheduler_.describe(),
          "the in-memory task state differs from the state rebuilt from the table");
   ASSERT(fresh.due_.size() == due_.size() && fresh.due_.next() == due_.next());
   ASSERT(fresh.suites_.size() == suites_.size() && fresh.suites_.hand() == suites_.hand());
 }
 
 size_t State::memory_bytes() const {
-  return table_.memory_bytes() + due_.memory_bytes() + book_.memory_bytes();
+  return table_.memory_bytes() + due_.memory_bytes() + scheduler_.memory_bytes();
 }
 
 // ---- queries ------------------------------------------------------------------------------------
@@ -243,7 +244,7 @@ bool is_wanted(const RunRecord& run, List::StateFilter which) {
 
 // ---- runs ---------------------------------------------------------------------------------------
 
-RunView view_of(const SchedulerIndex& book, const Run& run, WaitExplainer& holdups) {
+RunView view_of(const SchedulerIndex& scheduler, const Run& run, WaitExplainer& explainer) {
   const RunRecord& record = *run.record;
   RunView view = {.name = record.name,
                   .pool = record.pool,
@@ -258,25 +259,25 @@ RunView view_of(const SchedulerIndex& book, const Run& run, WaitExplainer& holdu
                   .expected_left = record.expected_left,
                   .created_at = record.created_at,
                   .ended_at = record.ended_at,
-                  .waits = holdups.of(run)};
+                  .waits = explainer.of(run)};
   for (const auto& [worker, instance] : run.unfit) {
     view.unfit.push_back(
-        parsed<UnfitRecord>(*book.table().find(unfit_key(run.number, worker))).text);
+        parsed<UnfitRecord>(*scheduler.table().find(unfit_key(run.number, worker))).text);
   }
   return view;
 }
 
-Answer answer(const SchedulerIndex& book, const Info& query) {
-  const Run* const run = book.find_run(query.pool, query.run);
-  WaitExplainer holdups;
+Answer answer(const SchedulerIndex& scheduler, const Info& query) {
+  const Run* const run = scheduler.find_run(query.pool, query.run);
+  WaitExplainer explainer;
   if (run == nullptr) {
     return no_such_run();
   }
-  return view_of(book, *run, holdups);
+  return view_of(scheduler, *run, explainer);
 }
 
-Answer answer(const SchedulerIndex& book, const Wait& query) {
-  const Run* const run = book.find_run(query.pool, query.run);
+Answer answer(const SchedulerIndex& scheduler, const Wait& query) {
+  const Run* const run = scheduler.find_run(query.pool, query.run);
   if (run == nullptr) {
     return no_such_run();
   }
@@ -290,10 +291,10 @@ Answer answer(const SchedulerIndex& book, const Wait& query) {
 // Runs are listed newest first, and the cursor for the next page is a creation time in
 // milliseconds. So a page includes all runs that were created in the same millisecond as its last
 // run, even beyond the limit. Otherwise the next page would skip them.
-Answer answer(const SchedulerIndex& book, const List& query) {
+Answer answer(const SchedulerIndex& scheduler, const List& query) {
   RunPage page;
-  WaitExplainer holdups;
-  for (auto at = book.runs().rbegin(); at != book.runs().rend(); ++at) {
+  WaitExplainer explainer;
+  for (auto at = scheduler.runs().rbegin(); at != scheduler.runs().rend(); ++at) {
     const RunRecord& record = *at->second.record;
     const auto created = static_cast<uint64_t>(record.created_at.millis());
     if (record.dropped || !record.name.starts_with(query.prefix) ||
@@ -306,37 +307,38 @@ Answer answer(const SchedulerIndex& book, const List& query) {
       page.more = true;
       break;
     }
-    page.runs.push_back(view_of(book, at->second, holdups));
+    page.runs.push_back(view_of(scheduler, at->second, explainer));
   }
   return page;
 }
 
 // ---- tasks --------------------------------------------------------------------------------------
 
-TaskView view_of(const SchedulerIndex& book, const Run& run, const Task& task, bool details) {
-  const TaskStatus& course = task.course;
-  const AttemptRecord& last = course.last;
+TaskView view_of(const SchedulerIndex& scheduler, const Run& run, const Task& task, bool details) {
+  const TaskStatus& task_status = task.task_status;
+  const AttemptRecord& last = task_status.last;
   const bool is_blocked = run.blocked.contains(task.number) || run.doomed.contains(task.number);
-  TaskView view = {.task = task.number,
-                   .name = task.spec.name,
-                   .state = is_blocked ? TaskState::kBlocked : course.state,
-                   .flaky = course.flaky,
-                   .tries = course.tries,
-                   .sequence = course.changed,
-                   .worker = last.worker,
-                   .started_at = last.started_at,
-                   .result = result_of({run.number, task.number, last.token}, last, details),
-                   .arguments = task.spec.arguments,
-                   .retry_at = course.state == TaskState::kDelayed ? course.until : Stamp()};
-  if (const Worker* const worker = book.find_worker(run.pool->name, last.worker)) {
+  TaskView view = {
+      .task = task.number,
+      .name = task.spec.name,
+      .state = is_blocked ? TaskState::kBlocked : task_status.state,
+      .flaky = task_status.flaky,
+      .tries = task_status.tries,
+      .sequence = task_status.changed,
+      .worker = last.worker,
+      .started_at = last.started_at,
+      .result = result_of({run.number, task.number, last.token}, last, details),
+      .arguments = task.spec.arguments,
+      .retry_at = task_status.state == TaskState::kDelayed ? task_status.until : Stamp()};
+  if (const Worker* const worker = scheduler.find_worker(run.pool->name, last.worker)) {
     view.address = worker->record->address;
   }
   if (!details) {
     return view;
   }
   view.result.value = last.value;
-  const std::string tries = task_key(run.number, task.number, TaskRecordKind::kTry);
-  for (Table::Cursor at = book.table().at_or_after(tries);
+  const std::string tries = task_key(run.number, task.number, TaskRecordKind::kAttemptRecord);
+  for (Table::Cursor at = scheduler.table().at_or_after(tries);
        at.valid() && at.key().starts_with(tries); at.next()) {
     const AttemptRecord other = parsed<AttemptRecord>(at.record());
     view.others.push_back({result_of({run.number, task.number, other.token}, other, true),
@@ -346,18 +348,18 @@ TaskView view_of(const SchedulerIndex& book, const Run& run, const Task& task, b
 }
 
 // Explains why a task has not started. The text is empty if the task is not waiting.
-OwnedText why_of(const SchedulerIndex& book, const Run& run, const Task& task,
-                 WaitExplainer& holdups) {
+OwnedText why_of(const SchedulerIndex& scheduler, const Run& run, const Task& task,
+                 WaitExplainer& explainer) {
   constexpr size_t kNamedMax = 8;  // dependencies listed by number; each costs a lookup
-  if (task.course.state == TaskState::kDelayed) {
+  if (task.task_status.state == TaskState::kDelayed) {
     return {std::string(kWhyDelayed)};
   }
-  if (task.course.state != TaskState::kWaiting || run.doomed.contains(task.number)) {
+  if (task.task_status.state != TaskState::kWaiting || run.doomed.contains(task.number)) {
     return {};
   }
   const auto blocked = run.blocked.find(task.number);
   if (blocked == run.blocked.end()) {
-    return holdups.of(run, run.pool->shapes.find(needs_key(task.spec))->second).why;
+    return explainer.of(run, run.pool->shapes.find(needs_key(task.spec))->second).why;
   }
   const bool is_one = blocked->second == 1;
   if (task.spec.after.size() + task.spec.after_success.size() > kNamedMax) {
@@ -368,7 +370,7 @@ OwnedText why_of(const SchedulerIndex& book, const Run& run, const Task& task,
   others.insert(task.spec.after_success.begin(), task.spec.after_success.end());
   std::string numbers;
   for (const TaskNumber other : others) {
-    if (book.course_of(run.number, other).state != TaskState::kEnded) {
+    if (scheduler.task_status_of(run.number, other).state != TaskState::kEnded) {
       if (!numbers.empty()) {
         numbers += ", ";
       }
@@ -389,13 +391,13 @@ size_t size_of(const TaskView& task) {
   return bytes;
 }
 
-Answer answer(const SchedulerIndex& book, const ListResults& query) {
-  const Run* const run = book.find_run(query.pool, query.run);
+Answer answer(const SchedulerIndex& scheduler, const ListResults& query) {
+  const Run* const run = scheduler.find_run(query.pool, query.run);
   if (run == nullptr) {
     return no_such_run();
   }
   TaskPage page;
-  WaitExplainer holdups;
+  WaitExplainer explainer;
   size_t bytes = 0;
   uint64_t scanned = 0;
   // `query.after` comes from the client, so adding 1 may overflow. `at > query.after` detects that.
@@ -406,10 +408,10 @@ Answer answer(const SchedulerIndex& book, const ListResults& query) {
       page.next = at - 1;
       break;
     }
-    const Task task = book.task_of(*run, TaskNumber(static_cast<uint32_t>(at)));
-    TaskView view = view_of(book, *run, task, query.details);
+    const Task task = scheduler.task_of(*run, TaskNumber(static_cast<uint32_t>(at)));
+    TaskView view = view_of(scheduler, *run, task, query.details);
     if (is_wanted(view, query.which)) {
-      view.why = why_of(book, *run, task, holdups);
+      view.why = why_of(scheduler, *run, task, explainer);
       view.payload = query.payloads ? task.spec.payload : std::string_view();
       bytes += size_of(view);
       page.tasks.push_back(std::move(view));
@@ -418,8 +420,8 @@ Answer answer(const SchedulerIndex& book, const ListResults& query) {
   return page;
 }
 
-Answer answer(const SchedulerIndex& book, const ListEvents& query) {
-  const Run* const run = book.find_run(query.pool, query.run);
+Answer answer(const SchedulerIndex& scheduler, const ListEvents& query) {
+  const Run* const run = scheduler.find_run(query.pool, query.run);
   if (run == nullptr) {
     return no_such_run();
   }
@@ -433,9 +435,9 @@ Answer answer(const SchedulerIndex& book, const ListEvents& query) {
     const bool is_end = changed == run->changed.end() ||
                         (ended != run->ended.end() && ended->first < changed->first);
     const TaskNumber number = is_end ? (ended++)->second : (changed++)->second;
-    const Task task = book.task_of(*run, number);
-    TaskView& view = page.tasks.emplace_back(view_of(book, *run, task, false));
-    view.result.value = query.values ? task.course.last.value : std::string_view();
+    const Task task = scheduler.task_of(*run, number);
+    TaskView& view = page.tasks.emplace_back(view_of(scheduler, *run, task, false));
+    view.result.value = query.values ? task.task_status.last.value : std::string_view();
     bytes += size_of(view);
   }
   page.ended = run->record->state == RunState::kEnded && ended == run->ended.end();
@@ -444,8 +446,8 @@ Answer answer(const SchedulerIndex& book, const ListEvents& query) {
 
 // Lists the tasks of a run with their verdicts, for an audit. The list is built from the task
 // records and not from the run's counters, so that clients can use it to verify those counters.
-Answer answer(const SchedulerIndex& book, const Audit& query) {
-  const Run* const run = book.find_run(query.pool, query.run);
+Answer answer(const SchedulerIndex& scheduler, const Audit& query) {
+  const Run* const run = scheduler.find_run(query.pool, query.run);
   if (run == nullptr) {
     return no_such_run();
   }
@@ -458,16 +460,16 @@ Answer answer(const SchedulerIndex& book, const Audit& query) {
       break;
     }
     const TaskNumber number(static_cast<uint32_t>(at));
-    const TaskStatus course = book.course_of(run->number, number);
-    const bool has_ended = course.state == TaskState::kEnded;
-    AuditEntry proof = {.task = number, .tries = course.tries};
+    const TaskStatus task_status = scheduler.task_status_of(run->number, number);
+    const bool has_ended = task_status.state == TaskState::kEnded;
+    AuditEntry proof = {.task = number, .tries = task_status.tries};
     if (has_ended) {
-      proof.verdict = course.last.verdict;
-      proof.token = course.last.token;
-      proof.counted = course.changed;
+      proof.verdict = task_status.last.verdict;
+      proof.token = task_status.last.token;
+      proof.counted = task_status.changed;
     }
-    const std::string tries = task_key(run->number, number, TaskRecordKind::kTry);
-    for (Table::Cursor one = book.table().at_or_after(tries);
+    const std::string tries = task_key(run->number, number, TaskRecordKind::kAttemptRecord);
+    for (Table::Cursor one = scheduler.table().at_or_after(tries);
          one.valid() && one.key().starts_with(tries); one.next()) {
       if (parsed<AttemptRecord>(one.record()).superseded) {
         ++proof.superseded;
@@ -480,9 +482,9 @@ Answer answer(const SchedulerIndex& book, const Audit& query) {
 
 // ---- workers ------------------------------------------------------------------------------------
 
-Answer answer(const SchedulerIndex& book, const ListWorkers& query) {
+Answer answer(const SchedulerIndex& scheduler, const ListWorkers& query) {
   std::vector<const Worker*> all;
-  for (const auto& [pool_name, pool] : book.pools()) {
+  for (const auto& [pool_name, pool] : scheduler.pools()) {
     if (!query.pool.empty() && pool_name != query.pool) {
       continue;
     }
@@ -523,42 +525,45 @@ Answer answer(const SchedulerIndex& book, const ListWorkers& query) {
 // attempts are included even if the heartbeat does not mention them, for example because the worker
 // has not received them yet. Their resources and locks stay reserved until the worker confirms that
 // they are not running.
-Answer answer(const SchedulerIndex& book, const Heartbeat& query) {
-  const Result<const Worker*> found = book.find_instance(query.pool, query.worker, query.instance);
+Answer answer(const SchedulerIndex& scheduler, const Heartbeat& query) {
+  const Result<const Worker*> found =
+      scheduler.find_instance(query.pool, query.worker, query.instance);
   RETURN_IF_ERROR(found);
   const Worker& worker = **found;
-  HeartbeatResult beaten = {.draining = worker.record->draining};
+  HeartbeatResult heartbeat_result = {.draining = worker.record->draining};
   for (const Attempt& attempt : query.held) {
     const auto batch = worker.batches.find({attempt.run, attempt.token});
     if (batch == worker.batches.end() || !batch->second.tasks.contains(attempt.task) ||
-        book.is_stopping(attempt)) {
-      beaten.stop.push_back(attempt);
+        scheduler.is_stopping(attempt)) {
+      heartbeat_result.stop.push_back(attempt);
     }
   }
   for (const Attempt& attempt : worker.attempts()) {
-    if (book.is_stopping(attempt) &&
+    if (scheduler.is_stopping(attempt) &&
         std::find(query.held.begin(), query.held.end(), attempt) == query.held.end()) {
-      beaten.stop.push_back(attempt);
+      heartbeat_result.stop.push_back(attempt);
     }
   }
-  return beaten;
+  return heartbeat_result;
 }
 
-Answer answer(const SchedulerIndex& book, const FetchLeases& query) {
-  const Result<const Worker*> found = book.find_instance(query.pool, query.worker, query.instance);
+Answer answer(const SchedulerIndex& scheduler, const FetchLeases& query) {
+  const Result<const Worker*> found =
+      scheduler.find_instance(query.pool, query.worker, query.instance);
   RETURN_IF_ERROR(found);
-  return taken_of(book, leased_after(book, **found, query.after));
+  return taken_of(scheduler, leased_after(scheduler, **found, query.after));
 }
 
-Answer answer(const SchedulerIndex& book, const Stats&) {
-  Usage usage = {
-      .runs = book.runs().size(), .workers = book.workers(), .bytes = book.table().bytes()};
-  for (const auto& [number, run] : book.runs()) {
+Answer answer(const SchedulerIndex& scheduler, const Stats&) {
+  Usage usage = {.runs = scheduler.runs().size(),
+                 .workers = scheduler.workers(),
+                 .bytes = scheduler.table().bytes()};
+  for (const auto& [number, run] : scheduler.runs()) {
     add_up(run.record->counts, usage.counts);
   }
-  usage.counts.attempts = book.totals().attempts;
-  usage.counts.attempts_lost = book.totals().attempts_lost;
-  usage.counts.superseded = book.totals().superseded;
+  usage.counts.attempts = scheduler.totals().attempts;
+  usage.counts.attempts_lost = scheduler.totals().attempts_lost;
+  usage.counts.superseded = scheduler.totals().superseded;
   return usage;
 }
 
@@ -569,7 +574,7 @@ Answer State::query(const Query& query, Stamp) const {
     if constexpr (std::is_same_v<V, History>) {
       return suites_.page(fields);
     } else {
-      return answer(book_, fields);
+      return answer(scheduler_, fields);
     }
   };
   return std::visit(answer_one, query);
@@ -587,14 +592,14 @@ uint64_t State::ready(std::string_view subject) const {
     return 0;
   }
   if (kind == kTakes || kind == kLeases) {
-    const Worker* const worker = book_.find_worker(pool, name);
+    const Worker* const worker = scheduler_.find_worker(pool, name);
     const bool has_gone = worker == nullptr;
     const bool has_task =
-        !has_gone && (kind == kTakes ? may_have_work(book_, *worker)
-                                     : !leased_after(book_, *worker, after).tasks.empty());
+        !has_gone && (kind == kTakes ? may_have_work(scheduler_, *worker)
+                                     : !leased_after(scheduler_, *worker, after).tasks.empty());
     return has_gone || has_task ? 1 : 0;
   }
-  const Run* const run = book_.find_run(pool, name);
+  const Run* const run = scheduler_.find_run(pool, name);
   if (run == nullptr || run->record->state == RunState::kEnded) {
     return 1;
   }

@@ -52,7 +52,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     uint64_t bytes_max = limits::kTaskBytesMax;  // table size limit; equal on all replicas
   };
   State() : State(Options{}) {}
-  explicit State(const Options& options) : book_(table_, options.bytes_max) {}
+  explicit State(const Options& options) : scheduler_(table_, options.bytes_max) {}
 
   // REQUIRES: the command passed check(). The views of the answer are valid until the next apply().
   [[nodiscard]] Answer apply(const Command& command, const ApplyContext& context);
@@ -63,7 +63,7 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
   [[nodiscard]] uint64_t ready(std::string_view subject) const;
   // A counter that increases with each change that a client may be waiting for. It is local to this
   // process and not replicated.
-  [[nodiscard]] uint64_t wake_count() const { return book_.wake_count(); }
+  [[nodiscard]] uint64_t wake_count() const { return scheduler_.wake_count(); }
   [[nodiscard]] const LostWorkers& lost_workers() const { return dispatcher_.lost_workers(); }
 
   [[nodiscard]] Stamp next_due() const { return due_.next(); }
@@ -78,11 +78,11 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
     return table_.restore_piece(piece, this);
   }
   [[nodiscard]] Status restore_end();
-  [[nodiscard]] bool is_in_use() const { return !book_.runs().empty(); }
+  [[nodiscard]] bool is_in_use() const { return !scheduler_.runs().empty(); }
   [[nodiscard]] uint64_t digest() const { return table_.digest(); }
   void check_invariants() const;
   [[nodiscard]] uint64_t work() const { return table_.work(); }
-  [[nodiscard]] uint64_t steps() const { return table_.steps() + book_.yields().total(); }
+  [[nodiscard]] uint64_t steps() const { return table_.steps() + scheduler_.yields().total(); }
   [[nodiscard]] size_t memory_bytes() const;
 
  private:
@@ -96,11 +96,11 @@ class State : public MachineVerbs<Command, Query, Answer>, private Table::Restor
 
   Table table_;
   DeadlineQueue due_;  // the timers; each is named by a key of table_
-  SchedulerIndex book_;
+  SchedulerIndex scheduler_;
   SuiteHistory suites_{table_};
-  TaskLifecycle tasks_{table_, due_, book_, suites_};
-  RunLifecycle runs_{table_, due_, book_, tasks_};
-  Dispatcher dispatcher_{table_, due_, book_, tasks_, runs_};
+  TaskLifecycle tasks_{table_, due_, scheduler_, suites_};
+  RunLifecycle runs_{table_, due_, scheduler_, tasks_};
+  Dispatcher dispatcher_{table_, due_, scheduler_, tasks_, runs_};
 };
 
 static_assert(Machine<State> && HasLeases<State>);

@@ -124,9 +124,9 @@ class TaskScript final : public MachineScript<State> {
   std::string why(std::string_view run) {
     std::string said;
     const Answer info = ask(Info{.run = run});
-    for (const WaitReason& holdup : std::get<RunView>(info).waits) {
-      said +=
-          text(holdup.tasks) + (holdup.is_stuck ? " stuck: " : " wait: ") + holdup.why.text + "\n";
+    for (const WaitReason& wait_reason : std::get<RunView>(info).waits) {
+      said += text(wait_reason.tasks) + (wait_reason.is_stuck ? " stuck: " : " wait: ") +
+              wait_reason.why.text + "\n";
     }
     const Answer page = ask(ListResults{.run = run, .which = ListResults::StateFilter::kWaiting});
     for (const TaskView& task : std::get<TaskPage>(page).tasks) {
@@ -356,8 +356,8 @@ class TaskScript final : public MachineScript<State> {
   static std::string show(const ReturnResult& answer) { return "returned " + text(answer.count); }
   static std::string show(const ReportResult& answer) {
     std::string said;
-    for (const Disposition fate : answer.fates) {
-      said += (said.empty() ? "" : " ") + named(fate);
+    for (const Disposition disposition : answer.dispositions) {
+      said += (said.empty() ? "" : " ") + named(disposition);
     }
     return said;
   }
@@ -511,7 +511,7 @@ TEST(task_state, attempts_of_another_pool_are_not_found) {
   EXPECT_EQ(counts().running, 1u);
   const Answer reported =
       apply(Report{.pool = "b", .results = {{.attempt = attempt, .verdict = Verdict::kPassed}}});
-  EXPECT_EQ(std::get<ReportResult>(reported).fates.at(0), Disposition::kUnknown);
+  EXPECT_EQ(std::get<ReportResult>(reported).dispositions.at(0), Disposition::kUnknown);
   EXPECT_EQ(counts().running, 1u);
   apply(Leave{.worker = "w", .pool = "a"});
   apply(LeaseTasks{.worker = "w", .pool = "b", .number = 1, .held = {attempt}});

@@ -72,15 +72,15 @@ void enter_stopping(Run& run, const Task& task, const AttemptRecord& attempt) {
 // Adds a task to the in-memory counters and indexes that match its state. leave() is the exact
 // inverse.
 void TaskLifecycle::enter(Run& run, const Task& task) {
-  const TaskStatus& course = task.course;
+  const TaskStatus& task_status = task.task_status;
   RunRecord& record = *run.record;
-  if (!course.changed.none()) {
-    auto& events = course.state == TaskState::kEnded ? run.ended : run.changed;
-    events.emplace_hint(events.end(), course.changed, task.number);
+  if (!task_status.changed.none()) {
+    auto& events = task_status.state == TaskState::kEnded ? run.ended : run.changed;
+    events.emplace_hint(events.end(), task_status.changed, task.number);
   }
-  if (course.state == TaskState::kEnded) {
-    ++place_of(record.counts, course.last.verdict);
-    if (course.flaky) {
+  if (task_status.state == TaskState::kEnded) {
+    ++place_of(record.counts, task_status.last.verdict);
+    if (task_status.flaky) {
       ++record.counts.flaky;
     }
     return;
@@ -88,14 +88,14 @@ void TaskLifecycle::enter(Run& run, const Task& task) {
   record.expected_left = record.expected_left + counted(task.spec.expected);
   RequirementClass& shape = run.pool->shape_of(task.spec);
   ++shape.tasks;
-  if (course.until != Stamp()) {
-    due_.add(course.until, task_key(run.number, task.number, TaskRecordKind::kCourse));
+  if (task_status.until != Stamp()) {
+    due_.add(task_status.until, task_key(run.number, task.number, TaskRecordKind::kStatus));
   }
-  if (course.state == TaskState::kRunning) {
+  if (task_status.state == TaskState::kRunning) {
     ++record.counts.running;
     run.running.insert(task.number);
-    run.occupy(task.number, course.last, shape);
-  } else if (course.state == TaskState::kDelayed) {
+    run.occupy(task.number, task_status.last, shape);
+  } else if (task_status.state == TaskState::kDelayed) {
     ++record.counts.waiting;
     run.delayed.insert(task.number);
   } else {
@@ -104,28 +104,28 @@ void TaskLifecycle::enter(Run& run, const Task& task) {
 }
 
 void TaskLifecycle::leave(Run& run, const Task& task) {
-  const TaskStatus& course = task.course;
+  const TaskStatus& task_status = task.task_status;
   RunRecord& record = *run.record;
-  if (!course.changed.none()) {
-    (course.state == TaskState::kEnded ? run.ended : run.changed).erase(course.changed);
+  if (!task_status.changed.none()) {
+    (task_status.state == TaskState::kEnded ? run.ended : run.changed).erase(task_status.changed);
   }
-  if (course.state == TaskState::kEnded) {
-    --place_of(record.counts, course.last.verdict);
-    if (course.flaky) {
+  if (task_status.state == TaskState::kEnded) {
+    --place_of(record.counts, task_status.last.verdict);
+    if (task_status.flaky) {
       --record.counts.flaky;
     }
     return;
   }
   record.expected_left = record.expected_left - counted(task.spec.expected);
   RequirementClass& shape = run.pool->shape_of(task.spec);
-  if (course.until != Stamp()) {
-    due_.remove(course.until, task_key(run.number, task.number, TaskRecordKind::kCourse));
+  if (task_status.until != Stamp()) {
+    due_.remove(task_status.until, task_key(run.number, task.number, TaskRecordKind::kStatus));
   }
-  if (course.state == TaskState::kRunning) {
+  if (task_status.state == TaskState::kRunning) {
     --record.counts.running;
     run.running.erase(task.number);
-    run.vacate(task.number, course.last);
-  } else if (course.state == TaskState::kDelayed) {
+    run.vacate(task.number, task_status.last);
+  } else if (task_status.state == TaskState::kDelayed) {
     --record.counts.waiting;
     run.delayed.erase(task.number);
   } else if (run.blocked.erase(task.number) + run.doomed.erase(task.number) > 0) {
@@ -140,7 +140,7 @@ void TaskLifecycle::leave(Run& run, const Task& task) {
 // a task that has been leased before are not checked again.
 void TaskLifecycle::wait_or_block(Run& run, const Task& task, RequirementClass& shape) {
   std::map<TaskNumber, bool> others;  // the dependencies; true if the dependency must succeed
-  if (task.course.changed.none() && !MUTANT(task_forgets_the_order)) {
+  if (task.task_status.changed.none() && !MUTANT(task_forgets_the_order)) {
     for (const TaskNumber other : task.spec.after) {
       others[other] = false;
     }
@@ -150,9 +150,9 @@ void TaskLifecycle::wait_or_block(Run& run, const Task& task, RequirementClass& 
   }
   bool is_doomed = false;
   std::erase_if(others, [&](const auto& other) {
-    const TaskStatus course = book_.course_of(run.number, other.first);
-    const bool has_ended = course.state == TaskState::kEnded;
-    is_doomed = is_doomed || (has_ended && !is_success(course.last.verdict) && other.second);
+    const TaskStatus task_status = scheduler_.task_status_of(run.number, other.first);
+    const bool has_ended = task_status.state == TaskState::kEnded;
+    is_doomed = is_doomed || (has_ended && !is_success(task_status.last.verdict) && other.second);
     return has_ended;
   });
   if (others.empty() && !is_doomed) {
@@ -184,7 +184,7 @@ void TaskLifecycle::release_followers(Run& run, TaskNumber ended, bool is_succes
   const std::vector<Dependent> followers = std::move(found->second);
   run.followers.erase(found);
   for (const auto& [number, needs_success] : followers) {
-    book_.yields().add(2);
+    scheduler_.yields().add(2);
     const auto blocked = run.blocked.find(number);
     if (blocked == run.blocked.end()) {
       continue;  // the dependent task was cancelled, or another dependency has failed
@@ -195,7 +195,7 @@ void TaskLifecycle::release_followers(Run& run, TaskNumber ended, bool is_succes
     } else if (--blocked->second == 0) {
       run.blocked.erase(blocked);
       --run.record->counts.blocked;
-      const Task task = book_.task_of(run, number);
+      const Task task = scheduler_.task_of(run, number);
       run.stand_in_line(task, run.pool->shape_of(task.spec));
     }
   }
@@ -205,12 +205,12 @@ void TaskLifecycle::release_followers(Run& run, TaskNumber ended, bool is_succes
 void TaskLifecycle::change(Run& run, const Task& task, const TaskStatus& next) {
   RequirementClass& shape = run.pool->shape_of(task.spec);
   const size_t dependencies = task.spec.after.size() + task.spec.after_success.size();
-  book_.yields().add(kChangeSteps + (shape.key.size() + dependencies) / 8);
+  scheduler_.yields().add(kChangeSteps + (shape.key.size() + dependencies) / 8);
   ++shape.tasks;  // keeps the shape alive between leave() and enter()
   leave(run, task);
   enter(run, {task.number, task.spec, next});
   run.pool->release(shape);
-  table_.put(task_key(run.number, task.number, TaskRecordKind::kCourse), encoded(next));
+  table_.put(task_key(run.number, task.number, TaskRecordKind::kStatus), encoded(next));
 }
 
 void TaskLifecycle::add(Run& run, TaskNumber number, const Submit::Task& given) {
@@ -227,7 +227,7 @@ void TaskLifecycle::add(Run& run, TaskNumber number, const Submit::Task& given) 
 }
 
 void TaskLifecycle::erase(Run& run, TaskNumber number) {
-  leave(run, book_.task_of(run, number));
+  leave(run, scheduler_.task_of(run, number));
   std::string prefix = task_key(run.number, number, TaskRecordKind::kSpec);
   // Without its last byte, the key is the prefix of all records of the task.
   prefix.pop_back();
@@ -238,20 +238,21 @@ void TaskLifecycle::erase(Run& run, TaskNumber number) {
 
 // Copies the task's latest attempt to a separate record before a new attempt overwrites it, so that
 // a late result can still be matched to the old attempt.
-void TaskLifecycle::keep_last_try(const Run& run, TaskNumber number, const TaskStatus& course) {
-  if (!course.last.token.none()) {
-    table_.put(try_key({run.number, number, course.last.token}), encoded(course.last));
+void TaskLifecycle::keep_last_try(const Run& run, TaskNumber number,
+                                  const TaskStatus& task_status) {
+  if (!task_status.last.token.none()) {
+    table_.put(try_key({run.number, number, task_status.last.token}), encoded(task_status.last));
   }
 }
 
 void TaskLifecycle::lease(Run& run, TaskNumber number, const Worker& worker, Sequence token,
                           const ApplyContext& context) {
-  keep_last_try(run, number, book_.course_of(run.number, number));
-  const Task task = book_.task_of(run, number);
+  keep_last_try(run, number, scheduler_.task_status_of(run.number, number));
+  const Task task = scheduler_.task_of(run, number);
   run.charge(task.spec, time_of(task.spec), {});
   ++run.record->counts.attempts;
-  ++book_.touch_totals().attempts;
-  TaskStatus next = task.course;
+  ++scheduler_.touch_totals().attempts;
+  TaskStatus next = task.task_status;
   next.state = TaskState::kRunning;
   ++next.tries;
   // Clients page through task changes by sequence number, so each change needs a unique number. The
@@ -277,7 +278,7 @@ Disposition TaskLifecycle::record_result(Run& run, const Task& task, const Attem
   const bool is_lost = result.verdict == Verdict::kLost;
   const bool has_failed = is_failure(result.verdict);
   run.charge(task.spec, result.duration, time_of(task.spec));
-  TaskStatus next = task.course;
+  TaskStatus next = task.task_status;
   next.last = result;
   next.changed = run.next_sequence(context);
   next.until = {};
@@ -293,7 +294,7 @@ Disposition TaskLifecycle::record_result(Run& run, const Task& task, const Attem
   // touch_totals() marks the record of totals as dirty. That is needed even if no worker was lost,
   // because suites_.remember() below may change another field of that record: the position at which
   // old test histories are evicted next.
-  book_.touch_totals().attempts_lost += is_lost ? 1 : 0;
+  scheduler_.touch_totals().attempts_lost += is_lost ? 1 : 0;
   const TaskNumber number = task.number;
   const uint64_t retries = task.spec.retries.value_or(settings.retries);
   // A lost worker does not use up the task's retries; losses have their own limit.
@@ -343,21 +344,21 @@ Disposition TaskLifecycle::record_result(Run& run, const Task& task, const Attem
 }
 
 void TaskLifecycle::lose(Run& run, TaskNumber number, const ApplyContext& context) {
-  const Task task = book_.task_of(run, number);
-  AttemptRecord result = task.course.last;
+  const Task task = scheduler_.task_of(run, number);
+  AttemptRecord result = task.task_status.last;
   result.verdict = Verdict::kLost;
   record_result(run, task, result, context);
 }
 
 void TaskLifecycle::run_due(Run& run, TaskNumber number, const ApplyContext& context) {
-  const Task task = book_.task_of(run, number);
-  if (task.course.state == TaskState::kDelayed) {
-    TaskStatus next = task.course;
+  const Task task = scheduler_.task_of(run, number);
+  if (task.task_status.state == TaskState::kDelayed) {
+    TaskStatus next = task.task_status;
     next.state = TaskState::kWaiting;
     next.until = {};
     change(run, task, next);
   } else {
-    AttemptRecord result = task.course.last;
+    AttemptRecord result = task.task_status.last;
     result.verdict = Verdict::kTimedOut;
     result.stopping = true;
     record_result(run, task, result, context);
@@ -366,14 +367,14 @@ void TaskLifecycle::run_due(Run& run, TaskNumber number, const ApplyContext& con
 
 uint64_t TaskLifecycle::end_unrun(Run& run, TaskNumber number, Verdict verdict,
                                   const ApplyContext& context) {
-  const TaskStatus before = book_.course_of(run.number, number);
+  const TaskStatus before = scheduler_.task_status_of(run.number, number);
   const bool was_running = before.state == TaskState::kRunning;
   if (!was_running) {
     keep_last_try(run, number, before);
   }
-  const Task task = book_.task_of(run, number);
+  const Task task = scheduler_.task_of(run, number);
   const size_t others = task.spec.after.size() + task.spec.after_success.size();
-  TaskStatus next = task.course;
+  TaskStatus next = task.task_status;
   next.state = TaskState::kEnded;
   next.changed = run.next_sequence(context);
   next.until = {};
@@ -393,11 +394,11 @@ uint64_t TaskLifecycle::end_unrun(Run& run, TaskNumber number, Verdict verdict,
 // Undoes the lease of a task that the worker hands back without having started it. If the task had
 // an earlier attempt, that attempt becomes its newest one again.
 bool TaskLifecycle::give_back(const Attempt& attempt, const ApplyContext& context) {
-  Run* const run = book_.find_run(attempt.run);
+  Run* const run = scheduler_.find_run(attempt.run);
   if (run == nullptr || !run->running.contains(attempt.task)) {
     return false;
   }
-  TaskStatus next = book_.course_of(attempt.run, attempt.task);
+  TaskStatus next = scheduler_.task_status_of(attempt.run, attempt.task);
   if (next.last.token != attempt.token) {
     return false;
   }
@@ -410,13 +411,13 @@ bool TaskLifecycle::give_back(const Attempt& attempt, const ApplyContext& contex
   const Table::Cursor before = table_.before(key);
   std::string old_key;
   std::string old;
-  if (before.valid() &&
-      before.key().starts_with(task_key(attempt.run, attempt.task, TaskRecordKind::kTry))) {
+  if (before.valid() && before.key().starts_with(
+                            task_key(attempt.run, attempt.task, TaskRecordKind::kAttemptRecord))) {
     old_key = before.key();
     old = before.record();
     next.last = parsed<AttemptRecord>(old);
   }
-  const Task task = book_.task_of(*run, attempt.task);
+  const Task task = scheduler_.task_of(*run, attempt.task);
   run->charge(task.spec, {}, time_of(task.spec));
   change(*run, task, next);
   if (!old_key.empty()) {
@@ -430,14 +431,14 @@ bool TaskLifecycle::resume(Run& run, const Attempt& attempt, const Worker& worke
   if (!has_task(run, attempt.task)) {
     return false;
   }
-  const Task task = book_.task_of(run, attempt.task);
-  const TaskStatus& course = task.course;
-  if (course.state == TaskState::kEnded || course.last.token != attempt.token ||
-      course.last.verdict != Verdict::kLost || course.last.worker != worker.name ||
+  const Task task = scheduler_.task_of(run, attempt.task);
+  const TaskStatus& task_status = task.task_status;
+  if (task_status.state == TaskState::kEnded || task_status.last.token != attempt.token ||
+      task_status.last.verdict != Verdict::kLost || task_status.last.worker != worker.name ||
       !fits_now(*run.pool, worker, parsed<Requirements>(needs_key(task.spec)))) {
     return false;
   }
-  TaskStatus next = course;
+  TaskStatus next = task_status;
   next.state = TaskState::kRunning;
   next.changed = run.next_sequence(context);
   next.until = result_deadline(task.spec, next.last.started_at);
@@ -455,17 +456,17 @@ bool TaskLifecycle::resume(Run& run, const Attempt& attempt, const Worker& worke
 // as superseded.
 Disposition TaskLifecycle::report(Run& run, const TaskResult& result, const ApplyContext& context) {
   const Attempt& attempt = result.attempt;
-  const Task task = book_.task_of(run, attempt.task);
-  const bool is_newest = task.course.last.token == attempt.token;
+  const Task task = scheduler_.task_of(run, attempt.task);
+  const bool is_newest = task.task_status.last.token == attempt.token;
   const std::string key = try_key(attempt);
   const auto older = table_.find(key);
   if (!is_newest && !older.has_value()) {
     return Disposition::kUnknown;
   }
-  AttemptRecord now = older.has_value() ? parsed<AttemptRecord>(*older) : task.course.last;
+  AttemptRecord now = older.has_value() ? parsed<AttemptRecord>(*older) : task.task_status.last;
   const bool is_open = now.verdict == Verdict::kNone || now.verdict == Verdict::kLost;
   const bool counts =
-      is_newest && !older.has_value() && is_open && task.course.state != TaskState::kEnded;
+      is_newest && !older.has_value() && is_open && task.task_status.state != TaskState::kEnded;
   const bool is_loss = result.verdict == Verdict::kLost;
   if ((!is_open && now.verdict != Verdict::kCancelled) ||
       (is_loss && now.verdict == Verdict::kLost)) {
@@ -482,33 +483,33 @@ Disposition TaskLifecycle::report(Run& run, const TaskResult& result, const Appl
   now.output_size = result.output_size;
   if (counts || MUTANT(task_counts_late_results)) {
     now.value = fitting(result.value);
-    if (Worker* const worker = book_.find_worker(run.pool->name, now.worker)) {
+    if (Worker* const worker = scheduler_.find_worker(run.pool->name, now.worker)) {
       ++worker->record->done;
       if (is_failure(result.verdict)) {
         ++worker->record->failed;
       }
-      book_.touch(*worker);
+      scheduler_.touch(*worker);
     }
     return record_result(run, task, now, context, result.is_final);
   }
   now.superseded = true;
   ++run.record->counts.superseded;
-  ++book_.touch_totals().superseded;
-  book_.touch(run);
+  ++scheduler_.touch_totals().superseded;
+  scheduler_.touch(run);
   table_.put(key, encoded(now));
   return Disposition::kSuperseded;
 }
 
 // Returns `text`, or "" if storing it would exceed the size limit of the state machine's table.
 std::string_view TaskLifecycle::fitting(std::string_view text) const {
-  return book_.has_room(text.size()) ? text : std::string_view();
+  return scheduler_.has_room(text.size()) ? text : std::string_view();
 }
 
 // ---- stopping attempts -------------------------------------------------------------------------
 
 void TaskLifecycle::begin_stopping(Run& run, TaskNumber number) {
-  const Task task = book_.task_of(run, number);
-  enter_stopping(run, task, task.course.last);
+  const Task task = scheduler_.task_of(run, number);
+  enter_stopping(run, task, task.task_status.last);
 }
 
 // An attempt that was cancelled or timed out is marked `stopping` while its process may still be
@@ -518,13 +519,13 @@ bool TaskLifecycle::end_stopping(Run& run, const Attempt& attempt) {
   if (run.stopping.erase({attempt.task, attempt.token}) == 0) {
     return false;
   }
-  Task task = book_.task_of(run, attempt.task);
-  std::string key = task_key(attempt.run, attempt.task, TaskRecordKind::kCourse);
+  Task task = scheduler_.task_of(run, attempt.task);
+  std::string key = task_key(attempt.run, attempt.task, TaskRecordKind::kStatus);
   std::string record;
-  if (AttemptRecord& last = task.course.last; last.token == attempt.token) {
+  if (AttemptRecord& last = task.task_status.last; last.token == attempt.token) {
     run.vacate(attempt.task, last);
     last.stopping = false;
-    record = encoded(task.course);
+    record = encoded(task.task_status);
   } else {
     key = try_key(attempt);
     AttemptRecord other = parsed<AttemptRecord>(*table_.find(key));
@@ -542,12 +543,12 @@ bool TaskLifecycle::end_stopping(Run& run, const Attempt& attempt) {
 // In a snapshot, a task's definition comes before its state (TaskStatus). So the task is first
 // indexed as new, and indexed again when its state record arrives.
 bool TaskLifecycle::restore(const KeyParts& parts, std::string_view record) {
-  Run* const run = book_.find_run(parts.run);
+  Run* const run = scheduler_.find_run(parts.run);
   if (run == nullptr || parts.task.value() > run->record->tasks) {
     return false;
   }
   Task task = {.number = parts.task};
-  if (parts.part == TaskRecordKind::kTry) {
+  if (parts.part == TaskRecordKind::kAttemptRecord) {
     AttemptRecord other;
     if (!read_value(record, other)) {
       return false;
@@ -562,24 +563,24 @@ bool TaskLifecycle::restore(const KeyParts& parts, std::string_view record) {
     return true;
   }
   const auto spec = table_.find(task_key(parts.run, parts.task, TaskRecordKind::kSpec));
-  if (!spec.has_value() || !read_value(record, task.course)) {
+  if (!spec.has_value() || !read_value(record, task.task_status)) {
     return false;
   }
   task.spec = parsed<Submit::Task>(*spec);
-  const TaskStatus& course = task.course;
-  if (course.until == Stamp::never() || course.state == TaskState::kBlocked ||
-      (course.state == TaskState::kRunning &&
-       book_.find_worker(run->pool->name, course.last.worker) == nullptr)) {
+  const TaskStatus& task_status = task.task_status;
+  if (task_status.until == Stamp::never() || task_status.state == TaskState::kBlocked ||
+      (task_status.state == TaskState::kRunning &&
+       scheduler_.find_worker(run->pool->name, task_status.last.worker) == nullptr)) {
     return false;
   }
   leave(*run, {task.number, task.spec, {}});
   enter(*run, task);
-  return !course.last.stopping || restore_stopping(*run, parts.task, course.last);
+  return !task_status.last.stopping || restore_stopping(*run, parts.task, task_status.last);
 }
 
 bool TaskLifecycle::restore_stopping(Run& run, TaskNumber number, const AttemptRecord& attempt) {
   const auto spec = table_.find(task_key(run.number, number, TaskRecordKind::kSpec));
-  if (!spec.has_value() || book_.find_worker(run.pool->name, attempt.worker) == nullptr) {
+  if (!spec.has_value() || scheduler_.find_worker(run.pool->name, attempt.worker) == nullptr) {
     return false;
   }
   enter_stopping(run, {.number = number, .spec = parsed<Submit::Task>(*spec)}, attempt);

@@ -28,8 +28,8 @@ class TaskLifecycle {
   // AnyMachine::steps()).
   static constexpr uint64_t kChangeSteps = 24;
 
-  TaskLifecycle(Table& table, DeadlineQueue& due, SchedulerIndex& book, SuiteHistory& suites)
-      : table_(table), due_(due), book_(book), suites_(suites) {}
+  TaskLifecycle(Table& table, DeadlineQueue& due, SchedulerIndex& scheduler, SuiteHistory& suites)
+      : table_(table), due_(due), scheduler_(scheduler), suites_(suites) {}
 
   // REQUIRES: `number` is the next position in the run.
   void add(Run& run, TaskNumber number, const Submit::Task& given);
@@ -77,13 +77,13 @@ class TaskLifecycle {
   // If `is_final` is set, a failure is not retried.
   Disposition record_result(Run& run, const Task& task, const AttemptRecord& result,
                             const ApplyContext& context, bool is_final = false);
-  void keep_last_try(const Run& run, TaskNumber number, const TaskStatus& course);
+  void keep_last_try(const Run& run, TaskNumber number, const TaskStatus& task_status);
   [[nodiscard]] std::string_view fitting(std::string_view text) const;
   [[nodiscard]] bool restore_stopping(Run& run, TaskNumber number, const AttemptRecord& attempt);
 
   Table& table_;
   DeadlineQueue& due_;
-  SchedulerIndex& book_;
+  SchedulerIndex& scheduler_;
   SuiteHistory& suites_;
 };
 

@@ -8,9 +8,9 @@
 namespace quorate::service::task {
 namespace {
 
-using TaskCourse = TaskParts;
+using TaskLifecycleTest = TaskParts;
 
-TEST_F(TaskCourse, a_result_counts_once) {
+TEST_F(TaskLifecycleTest, a_result_counts_once) {
   const Attempt attempt = lease(run, add(run), worker);
   EXPECT_EQ(worker.cpu_free(), 1u);
   EXPECT_EQ(report({run.number, attempt.task, attempt.token.next()}, Verdict::kPassed),
@@ -22,7 +22,7 @@ TEST_F(TaskCourse, a_result_counts_once) {
   EXPECT_TRUE(run.pool->shapes.empty());
 }
 
-TEST_F(TaskCourse, a_late_result_counts_only_until_another_attempt_begins) {
+TEST_F(TaskLifecycleTest, a_late_result_counts_only_until_another_attempt_begins) {
   const Attempt early = lease(run, add(run), worker);
   const Attempt late = lease(run, add(run), worker);
   tasks.lose(run, early.task, next());
@@ -34,7 +34,7 @@ TEST_F(TaskCourse, a_late_result_counts_only_until_another_attempt_begins) {
   EXPECT_FALSE(tasks.resume(run, late, worker, next()));
 }
 
-TEST_F(TaskCourse, the_pause_before_a_retry_doubles) {
+TEST_F(TaskLifecycleTest, the_pause_before_a_retry_doubles) {
   run.record->settings.backoff = Duration::seconds(1);
   const TaskNumber task = add(run, {.retries = 3});
   for (const int64_t seconds : {1, 2, 4}) {
@@ -47,7 +47,7 @@ TEST_F(TaskCourse, the_pause_before_a_retry_doubles) {
   EXPECT_EQ(run.record->counts.flaky, 1u);
 }
 
-TEST_F(TaskCourse, the_pause_before_a_retry_grows_to_an_hour_at_most) {
+TEST_F(TaskLifecycleTest, the_pause_before_a_retry_grows_to_an_hour_at_most) {
   run.record->settings.backoff = Duration::seconds(2'000);
   const TaskNumber task = add(run, {.retries = 3});
   for (const int64_t seconds : {2'000, 3'600, 3'600}) {
@@ -57,20 +57,20 @@ TEST_F(TaskCourse, the_pause_before_a_retry_grows_to_an_hour_at_most) {
   }
 }
 
-TEST_F(TaskCourse, returning_a_task_restores_its_previous_attempt) {
+TEST_F(TaskLifecycleTest, returning_a_task_restores_its_previous_attempt) {
   const TaskNumber task = add(run, {.retries = 1});
   EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Disposition::kRepeated);
   const size_t records = table.size();
-  const Sequence token = book.course_of(run.number, task).last.token;
+  const Sequence token = scheduler.task_status_of(run.number, task).last.token;
   const Attempt again = lease(run, task, worker);
   EXPECT_FALSE(tasks.give_back({run.number, task, token}, next()));
   EXPECT_TRUE(tasks.give_back(again, next()));
-  EXPECT_EQ(book.course_of(run.number, task).last.token, token);
-  EXPECT_EQ(book.course_of(run.number, task).tries, 1u);
+  EXPECT_EQ(scheduler.task_status_of(run.number, task).last.token, token);
+  EXPECT_EQ(scheduler.task_status_of(run.number, task).tries, 1u);
   EXPECT_EQ(table.size(), records);
 }
 
-TEST_F(TaskCourse, a_failure_skips_only_the_dependents_that_require_success) {
+TEST_F(TaskLifecycleTest, a_failure_skips_only_the_dependents_that_require_success) {
   const TaskNumber first = add(run);
   add(run, {.after = {first}});
   const TaskNumber needy = add(run, {.after_success = {first}});
@@ -80,7 +80,7 @@ TEST_F(TaskCourse, a_failure_skips_only_the_dependents_that_require_success) {
   EXPECT_EQ(run.next_to_end(), needy);
 }
 
-TEST_F(TaskCourse, an_attempt_that_timed_out_keeps_its_lock_until_its_process_is_gone) {
+TEST_F(TaskLifecycleTest, an_attempt_that_timed_out_keeps_its_lock_until_its_process_is_gone) {
   const TaskNumber task = add(run, {.locks = {"db"}, .time_limit = Duration::seconds(1)});
   const Attempt attempt = lease(run, task, worker);
   tasks.run_due(run, task, next());
@@ -93,9 +93,9 @@ TEST_F(TaskCourse, an_attempt_that_timed_out_keeps_its_lock_until_its_process_is
   EXPECT_EQ(table.size(), 0u);
 }
 
-TEST_F(TaskCourse, an_attempt_of_an_unknown_worker_is_not_restored) {
+TEST_F(TaskLifecycleTest, an_attempt_of_an_unknown_worker_is_not_restored) {
   const KeyParts parts = {
-      .kind = Kind::kTask, .run = run.number, .task = add(run), .part = TaskRecordKind::kCourse};
+      .kind = Kind::kTask, .run = run.number, .task = add(run), .part = TaskRecordKind::kStatus};
   EXPECT_FALSE(tasks.restore(
       parts, encoded(TaskStatus{.state = TaskState::kRunning, .last = {.worker = "v"}})));
   EXPECT_FALSE(tasks.restore(parts, encoded(TaskStatus{.state = TaskState::kBlocked})));

@@ -157,7 +157,7 @@ TEST(task_verbs, every_field_is_encoded) {
 }
 
 TEST(task_verbs, responses_round_trip_and_truncation_is_detected) {
-  expect_answers_to_come_back(answers());
+  expect_answers_round_trip(answers());
 }
 
 TEST(task_verbs, the_number_of_tasks_per_submit_is_limited) {

@@ -135,13 +135,13 @@ class Fleet {
   }
   // Sends a heartbeat and stops the attempts that the answer names, even those not yet received.
   void stop(const std::string& worker) {
-    Heartbeat beat{.worker = worker};
+    Heartbeat heartbeat{.worker = worker};
     for (const auto& [attempt, process] : processes_[worker]) {
-      beat.held.push_back(attempt);
+      heartbeat.held.push_back(attempt);
     }
-    const Answer answer = state_.query(beat, now_);
-    if (const HeartbeatResult* const beaten = std::get_if<HeartbeatResult>(&answer)) {
-      for (const Attempt& attempt : std::vector<Attempt>(beaten->stop)) {
+    const Answer answer = state_.query(heartbeat, now_);
+    if (const HeartbeatResult* const heartbeat_result = std::get_if<HeartbeatResult>(&answer)) {
+      for (const Attempt& attempt : std::vector<Attempt>(heartbeat_result->stop)) {
         ++stopped_;
         processes_[worker].erase(attempt);
         (void)apply(Report{.results = {{.attempt = attempt, .verdict = Verdict::kLost}}});

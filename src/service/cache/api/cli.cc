@@ -39,13 +39,14 @@ ExitCode get_many(Session& session) {
   const auto safe = [&session](std::string_view bytes) {
     return session.io().out_is_terminal ? shown(bytes) : std::string(bytes);
   };
-  return show(session, client::ask(session, verb), [&safe](const cache::Entries::Shown& found) {
-    std::string lines;
-    for (const cache::Entry& entry : found.entries) {
-      lines += safe(entry.key) + "\t" + safe(entry.value) + "\n";
-    }
-    return lines;
-  });
+  return show(session, client::ask(session, verb),
+              [&safe](const cache::Entries::ClientForm& found) {
+                std::string lines;
+                for (const cache::Entry& entry : found.entries) {
+                  lines += safe(entry.key) + "\t" + safe(entry.value) + "\n";
+                }
+                return lines;
+              });
 }
 
 ExitCode load(Session& session) {

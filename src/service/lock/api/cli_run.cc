@@ -206,7 +206,7 @@ class LockAcquisition {
   LockAcquisition(const Session& session, const std::string& owner, LockItems items);
 
   // Records which locks and permits the owner holds before the acquire is sent. If the response is
-  // lost, fate_of() compares with these counts to tell whether the acquire was granted.
+  // lost, outcome_of() compares with these counts to tell whether the acquire was granted.
   void note_held(const service::lock::OwnerDetails& owner);
   // Acquires the locks, waiting up to `wait`, and returns the fencing token. REQUIRES: the lock
   // owner, which holds the locks under one lease, has been created in the cluster.
@@ -237,8 +237,8 @@ class LockAcquisition {
   // Finds out whether the locks were granted, by comparing the locks that the owner holds now with
   // those it held before. This is needed once the cluster has forgotten the request's idempotency
   // key.
-  [[nodiscard]] Result<AcquireOutcome> fate_of(client::HttpClient& http,
-                                               const IsOver& is_over) const;
+  [[nodiscard]] Result<AcquireOutcome> outcome_of(client::HttpClient& http,
+                                                  const IsOver& is_over) const;
   // Resends an acquire request with the same idempotency key, only to learn its outcome. If the
   // request is still queued for the locks, it stays queued, and this call does not wait for it.
   [[nodiscard]] Result<AcquireOutcome> ask_again(client::HttpClient& http, Request request) const;
@@ -287,24 +287,24 @@ Result<uint64_t> LockAcquisition::acquire(Duration wait, const IsOver& is_over) 
     call.waits = true;
     call.is_over = is_over;
     client::HttpClient http = session_.client_for(left);
-    const auto said = send(http, verb, call);
-    const Result<uint64_t> answer =
-        said.ok() ? Result<uint64_t>(said->token.value()) : Result<uint64_t>(said.status());
-    const bool is_forgotten = said.status().reason() == Reason::kForgotten;
+    const auto response = send(http, verb, call);
+    const Result<uint64_t> answer = response.ok() ? Result<uint64_t>(response->token.value())
+                                                  : Result<uint64_t>(response.status());
+    const bool is_forgotten = response.status().reason() == Reason::kForgotten;
     const bool goes_on = http.is_wait_cut() || is_forgotten;
     if (is_forgotten) {
-      const Result<AcquireOutcome> fate = fate_of(http, is_over);
-      if (!fate.ok()) {
+      const Result<AcquireOutcome> outcome = outcome_of(http, is_over);
+      if (!outcome.ok()) {
         return answer;
       }
-      if (fate->token != 0) {
-        return fate->token;
+      if (outcome->token != 0) {
+        return outcome->token;
       }
       guard.lock();
       if (!is_withdrawn_) {
         // The request may still be queued, and may be granted before the retry arrives. Pass its id
         // (ticket), so that the retry returns that grant instead of acquiring the locks again.
-        request_.verb.ticket = lock::Ticket(fate->ticket);
+        request_.verb.ticket = lock::Ticket(outcome->ticket);
       }
       guard.unlock();
     }
@@ -315,8 +315,8 @@ Result<uint64_t> LockAcquisition::acquire(Duration wait, const IsOver& is_over) 
   }
 }
 
-Result<LockAcquisition::AcquireOutcome> LockAcquisition::fate_of(client::HttpClient& http,
-                                                                 const IsOver& is_over) const {
+Result<LockAcquisition::AcquireOutcome> LockAcquisition::outcome_of(client::HttpClient& http,
+                                                                    const IsOver& is_over) const {
   const auto owner = send(http, lock::GetOwner{who_}, {.idempotent = true, .is_over = is_over});
   RETURN_IF_ERROR(owner);
   if (!owner->has("wait")) {
@@ -325,16 +325,16 @@ Result<LockAcquisition::AcquireOutcome> LockAcquisition::fate_of(client::HttpCli
   if (owner->wait.state == lock::WaitState::kWaiting) {
     return AcquireOutcome{.ticket = owner->wait.ticket.value()};
   }
-  AcquireOutcome fate;
+  AcquireOutcome outcome;
   for (const lock::Acquire::Item& item : items_) {
     const auto before = held_.find(item.name);
     const auto now = std::ranges::find(owner->held, item.name, &lock::HeldLock::name);
     if (now == owner->held.end() || now->count <= (before == held_.end() ? 0 : before->second)) {
       return AcquireOutcome();
     }
-    fate.token = std::max(fate.token, now->token.value());
+    outcome.token = std::max(outcome.token, now->token.value());
   }
-  return fate;
+  return outcome;
 }
 
 Result<LockAcquisition::AcquireOutcome> LockAcquisition::ask_again(client::HttpClient& http,
@@ -342,12 +342,12 @@ Result<LockAcquisition::AcquireOutcome> LockAcquisition::ask_again(client::HttpC
   request.verb.background = true;
   client::Call call = client::with_key(request.key);
   call.age = Duration::nanos((Clock::now() - request.sent).count());
-  const auto said = send(http, request.verb, call);
-  if (said.status().reason() == Reason::kForgotten) {
-    return fate_of(http, {});
+  const auto response = send(http, request.verb, call);
+  if (response.status().reason() == Reason::kForgotten) {
+    return outcome_of(http, {});
   }
-  RETURN_IF_ERROR(said);
-  return AcquireOutcome{.token = said->token.value(), .ticket = said->ticket.value()};
+  RETURN_IF_ERROR(response);
+  return AcquireOutcome{.token = response->token.value(), .ticket = response->ticket.value()};
 }
 
 void LockAcquisition::withdraw(Duration timeout) {
@@ -361,10 +361,10 @@ void LockAcquisition::withdraw(Duration timeout) {
   client::Options options = session_.client_options();
   options.timeout = options.try_timeout = std::min(options.timeout, timeout);
   client::HttpClient http(options);
-  const Result<AcquireOutcome> fate = ask_again(http, request);
-  bool is_granted = fate.ok() && fate->token != 0;
-  if (fate.ok() && fate->ticket != 0) {
-    const lock::Ticket ticket(fate->ticket);
+  const Result<AcquireOutcome> outcome = ask_again(http, request);
+  bool is_granted = outcome.ok() && outcome->token != 0;
+  if (outcome.ok() && outcome->ticket != 0) {
+    const lock::Ticket ticket(outcome->ticket);
     const auto ended = send(http, lock::Cancel{who_, ticket});
     if (ended.ok() && !ended->cancelled) {
       const auto wait = send(http, lock::GetWait{who_}, {.idempotent = true});

@@ -269,7 +269,7 @@ TEST_F(LocksOverHttp, an_invalid_request_is_refused_and_changes_nothing) {
 }
 
 TEST_F(LocksOverHttp, an_environment_error_is_passed_to_the_client) {
-  group_.weather = Status(Code::kUnavailable, "no leader");
+  group_.injected_error = Status(Code::kUnavailable, "no leader");
   EXPECT_EQ(post("/v1/locks/x/acquire", R"({"owner":"a","wait":"5s"})").status, 503);
   EXPECT_EQ(say(Method::kGet, "/v1/locks/x").status, 503);
 }
@@ -363,12 +363,12 @@ TEST_F(LocksOverHttp, a_watch_survives_a_period_without_a_replica_or_leader) {
   const auto watch = begin_watch("/v1/locks:watch?prefix=");
   (void)watch->caught->read();
   post("/v1/locks/x/acquire", R"({"owner":"me"})");
-  group_.weather = Status(Code::kUnavailable, "no leader");
+  group_.injected_error = Status(Code::kUnavailable, "no leader");
   poll_watches();
   clock_.monotonic = clock_.monotonic + Duration::millis(250);
   timer_.fire(3);
   EXPECT_EQ(watch->caught->bytes, "");
-  group_.weather = {};
+  group_.injected_error = {};
   clock_.monotonic = clock_.monotonic + Duration::millis(250);
   timer_.fire();
   EXPECT_NE(watch->caught->bytes.find(R"("name":"x")"), std::string::npos);

@@ -28,16 +28,16 @@ class LockGroup final : public state::NotifyingProposer {
   LockGroup() : machines_(registry(), kGroup.value()) {}
 
   void propose(const state::Command& command, state::Done done) override {
-    if (!weather.ok()) {
-      done(weather, {}, {});
+    if (!injected_error.ok()) {
+      done(injected_error, {}, {});
       return;
     }
-    const state::Machines::ApplyResult said = machines_.apply(command, now);
-    done(said.status, said.answer, {command.group, machines_.index(), {}, NodeId(7)});
+    const state::Machines::ApplyResult response = machines_.apply(command, now);
+    done(response.status, response.answer, {command.group, machines_.index(), {}, NodeId(7)});
   }
   void query(const state::Query& query, state::Done done) override {
-    const state::Machines::ApplyResult said = machines_.query(query, now);
-    done(weather.ok() ? said.status : weather, said.answer,
+    const state::Machines::ApplyResult response = machines_.query(query, now);
+    done(injected_error.ok() ? response.status : injected_error, response.answer,
          {query.group, machines_.index(), {}, NodeId(7)});
   }
   // Records the lock owners' heartbeats and responds. The special handling of heartbeats just after
@@ -51,7 +51,7 @@ class LockGroup final : public state::NotifyingProposer {
     query(beat, std::move(done));
   }
   state::LocalRead read_here(GroupId group, state::ServiceId service, state::ReadMode) override {
-    if (!weather.ok()) {
+    if (!injected_error.ok()) {
       return {};
     }
     return {machines_.of(group).service(service), now, {group, machines_.index(), {}, NodeId(7)}};
@@ -70,7 +70,7 @@ class LockGroup final : public state::NotifyingProposer {
   }
 
   Stamp now = Stamp::from_millis(1'000'000);
-  Status weather;
+  Status injected_error;
 
  private:
   static constexpr GroupId kGroup{1};

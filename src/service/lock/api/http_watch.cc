@@ -81,7 +81,8 @@ class LockWatches::LockWatch final : public verb::Watch {
   [[nodiscard]] Instant advance(size_t, const state::LocalRead& here, Instant now) override {
     const bool is_first_page = next_page_.empty();
     const bool is_here = here.machine != nullptr;
-    const Instant due = is_first_page && !is_here ? std::max(rested_at_, ask_at_) : rested_at_;
+    const Instant due =
+        is_first_page && !is_here ? std::max(backoff_until_, ask_at_) : backoff_until_;
     if (now < due) {
       return due;
     }
@@ -113,7 +114,7 @@ class LockWatches::LockWatch final : public verb::Watch {
                          return;
                        }
                        is_asking_ = false;
-                       rested_at_ = owner_.clock_.now() + kPagePause;
+                       backoff_until_ = owner_.clock_.now() + kPagePause;
                        owner_.loop_.resume(*this, 0);
                        compare(answer);
                      });
@@ -159,7 +160,8 @@ class LockWatches::LockWatch final : public verb::Watch {
     if (page->more) {
       next_page_ = page->locks.back().name;
     } else {
-      rested_at_ = rested_at_ + kRestPerPage * static_cast<int64_t>(std::exchange(pages_, 0) - 1);
+      backoff_until_ =
+          backoff_until_ + kRestPerPage * static_cast<int64_t>(std::exchange(pages_, 0) - 1);
       finish();
     }
   }
@@ -237,7 +239,7 @@ class LockWatches::LockWatch final : public verb::Watch {
   uint64_t scan_number_ = 0;            // number of the current or last scan
   std::optional<Index> scanned_index_;  // applied index of the local replica when the scan began
   Instant ask_at_;
-  Instant rested_at_;
+  Instant backoff_until_;
   std::string next_page_;  // the current scan continues after this name
   size_t pages_ = 0;       // pages that the current scan has read
   bool is_asking_ = false;

@@ -155,15 +155,15 @@ bool is_busy(const Status& status) {
 // Sends an Acquire or an Upgrade. Like any blocking command, it blocks the connection while it
 // waits. If the client disconnects, the wait is cancelled.
 template <class V>
-void take_lock(const ReplyTarget& place, const V& verb) {
-  lock::Api& locks = place.client().context().of<lock::State>();
+void take_lock(const ReplyTarget& target, const V& verb) {
+  lock::Api& locks = target.client().context().of<lock::State>();
   const auto ended = std::make_shared<bool>(false);
   const uint64_t wait = locks.call(
-      verb, call_options(place.client()),
-      [place, ended](const Result<lock::AcquireResult>& acquired, const state::AnswerOrigin&) {
+      verb, call_options(target.client()),
+      [target, ended](const Result<lock::AcquireResult>& acquired, const state::AnswerOrigin&) {
         *ended = true;
-        place.end_wait();
-        place.finish([&](Reply& reply) {
+        target.end_wait();
+        target.finish([&](Reply& reply) {
           if (acquired.ok()) {
             reply.integer(static_cast<int64_t>(acquired->token.value()));
           } else if (is_busy(acquired.status())) {
@@ -174,9 +174,9 @@ void take_lock(const ReplyTarget& place, const V& verb) {
         });
       });
   if (!*ended) {
-    place.client().begin_wait([&locks, wait, place] {
+    target.client().begin_wait([&locks, wait, target] {
       locks.give_up(wait);
-      place.fail(Status(Code::kUnknownOutcome, "the wait was cancelled"));
+      target.fail(Status(Code::kUnknownOutcome, "the wait was cancelled"));
     });
   }
 }
@@ -184,29 +184,29 @@ void take_lock(const ReplyTarget& place, const V& verb) {
 // Parses the options after the fixed arguments. If they are invalid, sends an error to the client
 // and returns false.
 template <class Options>
-bool reads(const ReplyTarget& place, Arguments arguments, Options& options) {
+bool reads(const ReplyTarget& target, Arguments arguments, Options& options) {
   const Status status = read_words(arguments, options);
   if (!status.ok()) {
-    place.fail(status);
+    target.fail(status);
   }
   return status.ok();
 }
 
 // Calls the lock service, and lets `write_reply` turn the result into the Redis reply.
 template <class V, class Write>
-void ask(const ReplyTarget& place, const V& verb, Write write_reply) {
+void ask(const ReplyTarget& target, const V& verb, Write write_reply) {
   constexpr bool kIsQuery = lock::Api::kIsQuery<V>;
-  place.client().context().of<lock::State>().call(
-      verb, call_options(place.client()),
-      [place, write_reply](const Result<typename V::Answer>& answer,
-                           const state::AnswerOrigin& origin) {
-        place.report_if_timed_out(answer, origin, RequestKind::kService);
+  target.client().context().of<lock::State>().call(
+      verb, call_options(target.client()),
+      [target, write_reply](const Result<typename V::Answer>& answer,
+                            const state::AnswerOrigin& origin) {
+        target.report_if_timed_out(answer, origin, RequestKind::kService);
         if (answer.ok()) {
-          place.finish([&](Reply& reply) { write_reply(*answer, reply); });
+          target.finish([&](Reply& reply) { write_reply(*answer, reply); });
         } else if (kIsQuery && answer.status().code() == Code::kNotFound) {
-          place.finish([](Reply& reply) { reply.null(); });
+          target.finish([](Reply& reply) { reply.null(); });
         } else {
-          place.fail(answer.status());
+          target.fail(answer.status());
         }
       });
 }
@@ -215,67 +215,67 @@ void ask(const ReplyTarget& place, const V& verb, Write write_reply) {
 
 // LOCK.ACQUIRE name mode owner [options]
 void start_acquire(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   lock::Acquire::Item item{.name = arguments[1]};
   AcquireOptions options;
   if (!read_mode(arguments[2], item.mode)) {
-    return place.fail(kSyntaxError);
+    return target.fail(kSyntaxError);
   }
-  if (!reads(place, arguments.subspan(4), options)) {
+  if (!reads(target, arguments.subspan(4), options)) {
     return;
   }
   const bool is_semaphore = item.mode == lock::Mode::kPermits;
   if (!is_semaphore && (options.count.has_value() || options.limit != 0)) {
-    return place.fail(kSyntaxError);
+    return target.fail(kSyntaxError);
   }
   item.permits = is_semaphore ? options.count.value_or(1) : 0;
   item.limit = options.limit;
-  take_lock(place, lock::Acquire{.who = {options.domain, arguments[3]},
-                                 .items = {item},
-                                 .wait = options.wait,
-                                 .lease = options.lease,
-                                 .ticket = options.ticket});
+  take_lock(target, lock::Acquire{.who = {options.domain, arguments[3]},
+                                  .items = {item},
+                                  .wait = options.wait,
+                                  .lease = options.lease,
+                                  .ticket = options.ticket});
 }
 
 // LOCK.ACQUIREMANY owner count name mode [name mode ...] [options]
 // Each mode is "SHARED", "EXCLUSIVE" or "PERMITS [COUNT n] LIMIT n".
 void start_acquire_many(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   uint64_t count = 0;
   if (!read_whole(arguments[2], count) || count == 0 || count > limits::kLockItemsMax) {
-    return place.fail("ERR the number of locks must be between 1 and 64");
+    return target.fail("ERR the number of locks must be between 1 and 64");
   }
   Arguments rest = arguments.subspan(3);
   lock::Acquire acquire;
   while (acquire.items.size() < count) {
     if (!take_item(rest, acquire.items.emplace_back())) {
-      return place.fail(kSyntaxError);
+      return target.fail(kSyntaxError);
     }
   }
   OwnerOptions options;
-  if (reads(place, rest, options)) {
+  if (reads(target, rest, options)) {
     acquire.who = {options.domain, arguments[1]};
     acquire.wait = options.wait;
     acquire.lease = options.lease;
     acquire.ticket = options.ticket;
-    take_lock(place, acquire);
+    take_lock(target, acquire);
   }
 }
 
 // LOCK.UPGRADE name owner [WAIT ms]
 void start_upgrade(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   LockOptions options;
-  if (reads(place, arguments.subspan(3), options)) {
-    take_lock(place, lock::Upgrade{{options.domain, arguments[2]}, arguments[1], options.wait});
+  if (reads(target, arguments.subspan(3), options)) {
+    take_lock(target, lock::Upgrade{{options.domain, arguments[2]}, arguments[1], options.wait});
   }
 }
 
 void start_downgrade(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   DomainOption options;
-  if (reads(place, arguments.subspan(3), options)) {
-    ask(place, lock::Downgrade{{options.domain, arguments[2]}, arguments[1]},
+  if (reads(target, arguments.subspan(3), options)) {
+    ask(target, lock::Downgrade{{options.domain, arguments[2]}, arguments[1]},
         [](const lock::AcquireResult& acquired, Reply& reply) {
           reply.integer(static_cast<int64_t>(acquired.token.value()));
         });
@@ -284,10 +284,10 @@ void start_downgrade(Client& client, Arguments arguments, ReplyTicket ticket) {
 
 // LOCK.RELEASE name owner [COUNT n] [TOKEN n]
 void start_release(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   ReleaseOptions options;
-  if (reads(place, arguments.subspan(3), options)) {
-    ask(place,
+  if (reads(target, arguments.subspan(3), options)) {
+    ask(target,
         lock::Release{{options.domain, arguments[2]}, arguments[1], options.count, options.token},
         [](const lock::ReleaseResult& released, Reply& reply) {
           reply.integer(static_cast<int64_t>(released.left));
@@ -295,18 +295,19 @@ void start_release(Client& client, Arguments arguments, ReplyTicket ticket) {
   }
 }
 
-void write_owned(const lock::OwnerLease& owned, const ReplyTarget& place, Reply& reply) {
-  const Stamp now = place.client().context().clock.wall();
+void write_owned(const lock::OwnerLease& owned, const ReplyTarget& target, Reply& reply) {
+  const Stamp now = target.client().context().clock.wall();
   reply.integer(owned.lease_end > now ? (owned.lease_end - now).millis() : 0);
 }
 
 // LOCK.OPEN owner [LEASE ms]
 void start_open(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   lock::OpenOwner open;
-  if (reads(place, arguments.subspan(1), open)) {
-    ask(place, open,
-        [place](const lock::OwnerLease& owned, Reply& reply) { write_owned(owned, place, reply); });
+  if (reads(target, arguments.subspan(1), open)) {
+    ask(target, open, [target](const lock::OwnerLease& owned, Reply& reply) {
+      write_owned(owned, target, reply);
+    });
   }
 }
 
@@ -321,17 +322,17 @@ struct RenewArguments {
   }
 };
 void start_renew(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   RenewArguments words;
-  if (!reads(place, arguments.subspan(1), words)) {
+  if (!reads(target, arguments.subspan(1), words)) {
     return;
   }
-  ask(place, lock::Renew{words.who},
-      [place, with_broken = words.with_broken](const lock::OwnerLease& owned, Reply& reply) {
+  ask(target, lock::Renew{words.who},
+      [target, with_broken = words.with_broken](const lock::OwnerLease& owned, Reply& reply) {
         if (with_broken) {
           reply.array(2);
         }
-        write_owned(owned, place, reply);
+        write_owned(owned, target, reply);
         if (with_broken) {
           reply.integer(static_cast<int64_t>(owned.broken));
         }
@@ -340,11 +341,11 @@ void start_renew(Client& client, Arguments arguments, ReplyTicket ticket) {
 
 // LOCK.BREAK name [owner]
 void start_break(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   const bool has_owner = arguments.size() % 2 == 1;
   DomainOption options;
-  if (reads(place, arguments.subspan(has_owner ? 3 : 2), options)) {
-    ask(place,
+  if (reads(target, arguments.subspan(has_owner ? 3 : 2), options)) {
+    ask(target,
         lock::Break{options.domain, arguments[1], has_owner ? arguments[2] : std::string_view()},
         [](const lock::BreakResult& broken, Reply& reply) {
           reply.integer(static_cast<int64_t>(broken.count));
@@ -353,10 +354,10 @@ void start_break(Client& client, Arguments arguments, ReplyTicket ticket) {
 }
 
 void start_owner(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   lock::GetOwner owner;
-  if (reads(place, arguments.subspan(1), owner)) {
-    ask(place, owner, write_owner);
+  if (reads(target, arguments.subspan(1), owner)) {
+    ask(target, owner, write_owner);
   }
 }
 
@@ -379,20 +380,20 @@ std::string identity_of(state::Proposer& proposer) {
 // this cluster, so that a session cannot continue on a different cluster by mistake. The value
 // "any" matches every cluster.
 void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
-  const ReplyTarget place = place_of(client, ticket);
+  const ReplyTarget target = place_of(client, ticket);
   lock::Api& locks = client.context().of<lock::State>();
   const verb::AnyApi api(locks);
   const auto verb = std::ranges::find_if(api.verbs(), [&](const verb::VerbInfo& each) {
     return is_word(arguments[2], each.verb.name);
   });
   if (verb == api.verbs().end()) {
-    return place.fail("ERR no such lock operation");
+    return target.fail("ERR no such lock operation");
   }
   std::string own = identity_of(locks.proposer());
   if (own.empty() || (arguments[1] != "any" && arguments[1] != own)) {
-    return place.fail(Status(Code::kUnavailable,
-                             own.empty() ? "this node does not know yet which cluster it belongs to"
-                                         : "this node belongs to another cluster"));
+    return target.fail(Status(
+        Code::kUnavailable, own.empty() ? "this node does not know yet which cluster it belongs to"
+                                        : "this node belongs to another cluster"));
   }
   if (verb->administers()) {  // audit first: the outcome of the call may never be known
     client.audit("lock." + std::string(verb->verb.name) + " " +
@@ -404,11 +405,11 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
   request.body = arguments[4];
   http::JsonSource source(request, http::JsonSource::FieldLocation::kBody);
   const auto ended = std::make_shared<bool>(false);
-  const auto done = [place, ended, own = std::move(own)](const Result<verb::Printable>& answer,
-                                                         const state::AnswerOrigin&) {
+  const auto done = [target, ended, own = std::move(own)](const Result<verb::Printable>& answer,
+                                                          const state::AnswerOrigin&) {
     *ended = true;
-    place.end_wait();
-    place.finish([&](Reply& reply) {
+    target.end_wait();
+    target.finish([&](Reply& reply) {
       if (!answer.ok()) {
         return write_refusal(answer.status(), reply);
       }
@@ -419,17 +420,17 @@ void start_call(Client& client, Arguments arguments, ReplyTicket ticket) {
   };
   const uint64_t wait = api.call(*verb, source, call_options(client), done);
   if (verb->verb.waits && wait != 0 && !*ended) {
-    client.begin_wait([&locks, wait, place] {
+    client.begin_wait([&locks, wait, target] {
       locks.give_up(wait);
-      place.fail(Status(Code::kUnknownOutcome, "the wait was cancelled"));
+      target.fail(Status(Code::kUnknownOutcome, "the wait was cancelled"));
     });
   }
 }
 
 constexpr std::string_view kGroup = "lock";
 constexpr std::string_view kSince = "7.0.15";
-constexpr uint32_t kBeat = kWrite | kNoScript | kNoMulti;
-constexpr uint32_t kChange = kBeat | kOnceToo;
+constexpr uint32_t kHeartbeatFlags = kWrite | kNoScript | kNoMulti;
+constexpr uint32_t kChange = kHeartbeatFlags | kOnceToo;
 constexpr uint32_t kReadFlags = kReadOnly | kNoScript | kNoMulti;
 
 constexpr CommandSpec kLockCommands[] = {
@@ -454,7 +455,7 @@ constexpr CommandSpec kLockCommands[] = {
     {"lock.open", -2, kChange, 0, 0, 0, kGroup, kSince,
      "Creates an owner, or renews it with this LEASE. Returns the remaining lease in milliseconds.",
      start_open},
-    {"lock.renew", -2, kBeat, 0, 0, 0, kGroup, kSince,
+    {"lock.renew", -2, kHeartbeatFlags, 0, 0, 0, kGroup, kSince,
      "Renews the lease of an owner. Returns the remaining milliseconds and, with WITHBROKEN, how "
      "many of its locks were revoked.",
      start_renew},

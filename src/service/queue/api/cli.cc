@@ -178,9 +178,9 @@ ExitCode queue_produce(Session& session) {
   for (const std::string_view flag : {"--key", "--priority", "--delay", "--ttl", "--id"}) {
     target.pass(arguments, flag, flag.substr(2));
   }
-  const auto answer = client::received<queue::ProduceResult::Shown>(client::body_of(
+  const auto answer = client::received<queue::ProduceResult::ClientForm>(client::body_of(
       session.write({.method = "POST", .target = target.text(), .body = std::move(*body)})));
-  return show(session, answer, [](const queue::ProduceResult::Shown& sent) {
+  return show(session, answer, [](const queue::ProduceResult::ClientForm& sent) {
     std::string id;
     if (!sent.ids.empty()) {
       id = std::to_string(sent.ids.front().value());

@@ -114,8 +114,8 @@ ExitCode submit(Session& session) {
     }
   }
   const auto answer = ask(session, verb, {"--pool", "--interval", "--from", "--runner"});
-  return show(session, answer, [&name](const jobs::SubmitResult& said) {
-    return name + (said.created ? " submitted\n" : " already exists\n");
+  return show(session, answer, [&name](const jobs::SubmitResult& response) {
+    return name + (response.created ? " submitted\n" : " already exists\n");
   });
 }
 
@@ -133,8 +133,8 @@ ExitCode resume(Session& session) {
                               .from = job->progress.checkpoint != 0 ? name : std::string_view(),
                               .parallel = job->parallel,
                               .runner = job->runner};
-  return show(session, ask(session, again), [&name](const jobs::SubmitResult& said) {
-    return name + (said.created ? " submitted\n" : " has not ended\n");
+  return show(session, ask(session, again), [&name](const jobs::SubmitResult& response) {
+    return name + (response.created ? " submitted\n" : " has not ended\n");
   });
 }
 
@@ -146,17 +146,17 @@ ExitCode list(Session& session) {
   return show(session, ask(session, jobs::List{prefix}), [](const jobs::JobPage& page) {
     std::vector<std::vector<std::string>> rows = {
         {"NAME", "STATE", "WORKER", "ROWS", "CHECKPOINT", "FAILURES", "ERROR"}};
-    for (const auto& [name, pool, course, progress] : page.jobs) {
-      std::string error(course.error.substr(0, course.error.find('\n')));
-      if (error.size() < course.error.size()) {
+    for (const auto& [name, pool, job_status, progress] : page.jobs) {
+      std::string error(job_status.error.substr(0, job_status.error.find('\n')));
+      if (error.size() < job_status.error.size()) {
         error += " See: quorate stream status " + shown(name);
         if (pool != jobs::Info().pool) {
           error += " --pool " + shown(pool);
         }
       }
-      rows.push_back({shown(name), word_for(course.state), shown(course.worker),
+      rows.push_back({shown(name), word_for(job_status.state), shown(job_status.worker),
                       std::to_string(progress.rows), std::to_string(progress.checkpoint),
-                      std::to_string(course.failures), error});
+                      std::to_string(job_status.failures), error});
     }
     return table(rows, 2);
   });
@@ -302,7 +302,7 @@ std::string describe_progress(const ReceivedJob& job) {
   const jobs::Progress& progress = job.progress;
   const jobs::JobLoad& load = progress.load;
   // The rate and the lag are shown only for a running job, because they are outdated otherwise.
-  const bool runs = job.course.state == jobs::JobState::kRunning;
+  const bool runs = job.job_status.state == jobs::JobState::kRunning;
   std::string text = "read " + to_string(progress.rows) + " rows" +
                      (runs ? ", " + to_string(progress.rows_per_second) + " per second; " +
                                  to_string(load.lag) + " unread rows in the sources\n"
@@ -352,14 +352,16 @@ std::string describe_partitions(const ReceivedJob& job) {
 }
 
 std::string describe_job(const ReceivedJob& job) {
-  const jobs::JobStatus& course = job.course;
-  const bool needs_worker = course.state == jobs::JobState::kWaiting && course.error.empty();
-  const bool runs = course.state == jobs::JobState::kRunning;
-  return shown(job.name) + ": " + word_for(course.state) +
-         (course.worker.empty() ? "" : " on " + shown(course.worker)) + ", attempt " +
-         to_string(course.attempt) +
-         (course.failures == 0 ? "" : ", failures in a row: " + to_string(course.failures)) + "\n" +
-         shown_lines(course.error) +
+  const jobs::JobStatus& job_status = job.job_status;
+  const bool needs_worker =
+      job_status.state == jobs::JobState::kWaiting && job_status.error.empty();
+  const bool runs = job_status.state == jobs::JobState::kRunning;
+  return shown(job.name) + ": " + word_for(job_status.state) +
+         (job_status.worker.empty() ? "" : " on " + shown(job_status.worker)) + ", attempt " +
+         to_string(job_status.attempt) +
+         (job_status.failures == 0 ? ""
+                                   : ", failures in a row: " + to_string(job_status.failures)) +
+         "\n" + shown_lines(job_status.error) +
          (needs_worker ? "no worker of its pool has a free slot; see 'quorate stream workers'\n"
                        : "") +
          describe_progress(job) +

@@ -17,8 +17,8 @@ std::vector<IncidentCount> failed_jobs(const AnyMachine& machine, Stamp now) {
   std::vector<IncidentCount> incidents;
   const stream::Answer answer = typed<stream::State>(&machine)->query(stream::List{}, now);
   for (const stream::JobPage::Summary& job : std::get<stream::JobPage>(answer).jobs) {
-    if (job.course.state == stream::JobState::kFailed) {
-      std::string error(job.course.error.substr(0, job.course.error.find('\n')));
+    if (job.job_status.state == stream::JobState::kFailed) {
+      std::string error(job.job_status.error.substr(0, job.job_status.error.find('\n')));
       incidents.push_back(
           {std::string(job.name), 1, is_plain_text(error) ? std::move(error) : std::string()});
     }
@@ -55,8 +55,8 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
                "Lines that could not be read, and were skipped.", labels)
       .add(progress.load.skipped);
   show("running", "1 while a worker runs the job.",
-       job.course.state == stream::JobState::kRunning ? 1 : 0);
-  show("failures", "Consecutive failed attempts.", job.course.failures);
+       job.job_status.state == stream::JobState::kRunning ? 1 : 0);
+  show("failures", "Consecutive failed attempts.", job.job_status.failures);
   show("lag_rows", "Rows in the job's sources that have not been read yet.", progress.load.lag);
   show("watermark_delay_ms", "How far event time is behind the clock.",
        millis_since(progress.event_time, now));
@@ -68,7 +68,7 @@ void report_job(const stream::JobPage::Summary& job, Stamp now, Metrics& metrics
        static_cast<uint64_t>(progress.load.checkpoint_time.millis()));
   show("checkpoint_bytes", "Size of the newest checkpoint.", progress.state_bytes);
   show("checkpoint_age_ms", "Time since the newest checkpoint, or since the start of the job.",
-       millis_since(std::max(progress.checkpoint_at, job.course.started_at), now));
+       millis_since(std::max(progress.checkpoint_at, job.job_status.started_at), now));
 }
 
 void report_jobs(const LedMachines& led, Metrics& metrics) {
@@ -77,7 +77,7 @@ void report_jobs(const LedMachines& led, Metrics& metrics) {
     const stream::Answer answer =
         typed<stream::State>(here.machine)->query(stream::List{}, here.now);
     for (const stream::JobPage::Summary& job : std::get<stream::JobPage>(answer).jobs) {
-      if (stream::is_active(job.course.state) && shown < kJobsShownMax) {
+      if (stream::is_active(job.job_status.state) && shown < kJobsShownMax) {
         report_job(job, here.now, metrics);
         ++shown;
       }

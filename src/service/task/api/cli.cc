@@ -56,8 +56,8 @@ std::string state_of(const task::RunView& run) {
 ExitCode list_runs(Session& session) {
   const std::vector<std::string>& words = session.arguments().words;
   const std::string prefix = words.empty() ? "" : words[0];
-  const auto said = ask(session, task::List{prefix}, {"--pool", "--limit", "--which"});
-  return show(session, said, [](const DecodedResponse<task::RunPage>& page) {
+  const auto response = ask(session, task::List{prefix}, {"--pool", "--limit", "--which"});
+  return show(session, response, [](const DecodedResponse<task::RunPage>& page) {
     std::vector<std::vector<std::string>> rows = {
         {"NAME", "POOL", "STATE", "TASKS", "LEFT", "FAILED", "AGE"}};
     for (const task::RunView& run : page.runs) {
@@ -132,14 +132,14 @@ ExitCode act_on_tasks(Session& session, Line line) {
 }
 
 ExitCode cancel_run(Session& session) {
-  return act_on_tasks<task::Cancel>(session, [](const task::CancelResult& said) {
-    return "cancelled " + std::to_string(said.count) + "\n";
+  return act_on_tasks<task::Cancel>(session, [](const task::CancelResult& response) {
+    return "cancelled " + std::to_string(response.count) + "\n";
   });
 }
 
 ExitCode retry_tasks(Session& session) {
   return act_on_tasks<task::Rerun>(
-      session, [](const task::RerunResult& said) { return shown(said.run) + "\n"; });
+      session, [](const task::RerunResult& response) { return shown(response.run) + "\n"; });
 }
 
 ExitCode remove_run(Session& session) {
@@ -391,8 +391,8 @@ ExitCode run_follow(Session& session) {
     ended = updates->ended;
   }
   const auto run = ask(session, task::Info{query.run}, {"--pool"});
-  const ExitCode exit = show(session, run, [](const task::RunView& said) {
-    return word_for(said.outcome) + ": " + describe_counts(said.counts) + "\n";
+  const ExitCode exit = show(session, run, [](const task::RunView& response) {
+    return word_for(response.outcome) + ": " + describe_counts(response.counts) + "\n";
   });
   if (!run.ok()) {
     return exit;
@@ -506,15 +506,15 @@ ExitCode list_workers(Session& session) {
 ExitCode drain_worker(Session& session) {
   const Arguments& arguments = session.arguments();
   const task::Drain drain = {.worker = arguments.words[0], .undo = arguments.has("--undo")};
-  return show(session, ask(session, drain, {"--pool"}), [](const task::DrainResult& said) {
-    return std::to_string(said.running) + " tasks run there\n";
+  return show(session, ask(session, drain, {"--pool"}), [](const task::DrainResult& response) {
+    return std::to_string(response.running) + " tasks run there\n";
   });
 }
 
 ExitCode remove_worker(Session& session) {
   const task::Leave leave = {session.arguments().words[0]};
-  return show(session, ask(session, leave, {"--pool"}), [](const task::LeaveResult& said) {
-    return "removed; " + std::to_string(said.running) + " tasks run elsewhere\n";
+  return show(session, ask(session, leave, {"--pool"}), [](const task::LeaveResult& response) {
+    return "removed; " + std::to_string(response.running) + " tasks run elsewhere\n";
   });
 }
 

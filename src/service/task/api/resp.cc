@@ -107,7 +107,8 @@ void start_report(Client& client, Arguments arguments, ReplyTicket ticket) {
   }
   const task::Report report{words.pool, {words.result}};
   call(client, ticket, report, [](const task::ReportResult& reported, Reply& reply) {
-    reply.bulk(verb::kNamesOf<task::Disposition>[static_cast<size_t>(reported.fates.front())]);
+    reply.bulk(
+        verb::kNamesOf<task::Disposition>[static_cast<size_t>(reported.dispositions.front())]);
   });
 }
 
