@@ -23,7 +23,7 @@
 #include <vector>
 
 #include "base/hash.h"
-#include "clients/cpp/link.h"
+#include "clients/cpp/node_connection.h"
 #include "clients/cpp/router.h"
 #include "quorate/client.h"
 

@@ -6,7 +6,7 @@
 
 #include "clients/embedded/host.h"
 #include "service/cache/caches.h"
-#include "service/cache/reader.h"
+#include "service/cache/caching_proposer.h"
 
 namespace quorate {
 

@@ -21,8 +21,8 @@
 #include "os/loop.h"
 #include "quorate/database.h"
 #include "quorate/watch.h"
-#include "server/assembly.h"
 #include "server/log.h"
+#include "server/node_runtime.h"
 
 namespace quorate {
 

@@ -8,7 +8,7 @@
 #include "clients/embedded/host.h"
 #include "kv/api.h"
 #include "quorate/database.h"
-#include "resp/txn_words.h"
+#include "resp/txn_arguments.h"
 
 namespace quorate {
 

@@ -10,7 +10,7 @@
 #include <sstream>
 
 #include "programs/runner/gtest_monitor.h"
-#include "programs/runner/machine.h"
+#include "programs/runner/process_pool.h"
 
 namespace quorate::runner {
 namespace {

@@ -10,8 +10,8 @@
 #include <cstdlib>
 #include <utility>
 
+#include "programs/runner/discovered_tests.h"
 #include "programs/runner/fields.h"
-#include "programs/runner/found.h"
 
 namespace quorate::runner {
 namespace {

@@ -13,8 +13,8 @@
 
 #include "base/text.h"
 #include "programs/runner/child.h"
+#include "programs/runner/discovered_tests.h"
 #include "programs/runner/fields.h"
-#include "programs/runner/found.h"
 #include "programs/runner/plan/result.h"
 #include "programs/runner/plan/words.h"
 

@@ -5,7 +5,7 @@
 #include <string>
 
 #include "kv/api.h"
-#include "programs/sim/workloads/registers.h"
+#include "programs/sim/workloads/register_workload.h"
 #include "programs/sim/workloads/services.h"
 #include "programs/sim/world/cluster.h"
 

@@ -8,7 +8,7 @@
 #include <map>
 
 #include "kv/api.h"
-#include "programs/sim/workloads/registers.h"
+#include "programs/sim/workloads/register_workload.h"
 #include "programs/sim/workloads/services.h"
 #include "programs/sim/world/nemesis.h"
 #include "programs/sim/world/register_machine.h"

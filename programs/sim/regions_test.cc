@@ -2,7 +2,7 @@
 // Tests that distant nodes make progress with settings meant for a local network.
 #include <gtest/gtest.h>
 
-#include "programs/sim/workloads/registers.h"
+#include "programs/sim/workloads/register_workload.h"
 #include "programs/sim/world/cluster.h"
 
 namespace quorate::sim {

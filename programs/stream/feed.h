@@ -2,9 +2,9 @@
 // SourceFeed: reads a table, tracks its watermark, and passes the rows and the watermark to the
 // operators that use the table.
 //
-// In a parallel job (parts.h), each reader thread has a feed for each table. The main job also has
-// a feed for each table, but that feed reads nothing. It tracks the progress of the reader threads,
-// and advances the watermark of the main job's operators.
+// In a parallel job (reader_pool.h), each reader thread has a feed for each table. The main job
+// also has a feed for each table, but that feed reads nothing. It tracks the progress of the reader
+// threads, and advances the watermark of the main job's operators.
 #pragma once
 
 #include <chrono>

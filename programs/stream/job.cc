@@ -787,7 +787,8 @@ Result<Checkpointer::Fill> Job::save() {
   writer.bytes(kernel::engine_version());
   writer.varint(feeds_.size() + 1);
   // Job-wide data is encoded as a source with an empty name: the wall clock time, and the versions
-  // of the tables that the job changes, which reveal an outdated checkpoint (worker/table_marks.h).
+  // of the tables that the job changes, which reveal an outdated checkpoint
+  // (worker/table_version_guard.h).
   writer.bytes("");
   writer.bytes(has_marks() ? save_marks() : "");
   writer.varint(sizeof(uint64_t));
@@ -1129,7 +1130,7 @@ Status Job::barrier(bool is_last) {
   return publish();
 }
 
-// The following code runs a job with several reader threads (see parts.h).
+// The following code runs a job with several reader threads (see reader_pool.h).
 namespace {
 
 // How often the job collects the state of its readers. Each collection costs a reader about a
@@ -1335,7 +1336,7 @@ Status Job::tell_time(const std::vector<PartialResult>& partials, CollectRequest
 
 // The following code handles updating queries, which retract or replace rows that they emitted
 // earlier. Their operators buffer input and process it in micro-batches called rounds (see
-// operators/rounds.h). update() starts these rounds, and also checks the job's memory limit.
+// operators/mini_batch.h). update() starts these rounds, and also checks the job's memory limit.
 namespace {
 
 // The interval between micro-batches while input keeps arriving. A job with checkpoints uses a

@@ -11,8 +11,8 @@
 #include <string_view>
 #include <vector>
 
-#include "programs/stream/barriers.h"
 #include "programs/stream/checkpoint_image.h"
+#include "programs/stream/checkpointer.h"
 #include "programs/stream/connectors/cluster.h"
 #include "programs/stream/connectors/options.h"
 #include "programs/stream/connectors/sink.h"
@@ -20,9 +20,9 @@
 #include "programs/stream/feed.h"
 #include "programs/stream/job_functions.h"
 #include "programs/stream/operators/graph.h"
-#include "programs/stream/parts.h"
+#include "programs/stream/reader_pool.h"
 #include "programs/stream/state_log.h"
-#include "programs/stream/steps.h"
+#include "programs/stream/step_metrics.h"
 
 namespace quorate::stream {
 
@@ -54,7 +54,7 @@ class Job {
       const std::vector<Script>& scripts, OutputMode output, Cluster* cluster = nullptr,
       std::unique_ptr<kernel::Engine> engine = nullptr, const ResourceLimits& resources = {});
 
-  // Sets the number of reader threads (parts.h). With 1, the thread that calls run() does the
+  // Sets the number of reader threads (reader_pool.h). With 1, the thread that calls run() does the
   // reading. Must be called before run().
   void divide(size_t parts) { parts_ = parts; }
   // Enables checkpoints at the interval `pause`, and makes the job resume from the newest one. Call
@@ -147,7 +147,7 @@ class Job {
   [[nodiscard]] Status preview(ActiveQuery& query);
 
   // Checks that the query may write to its target table, and adapts the plan's output to that
-  // table. For example, a query that retracts or replaces its earlier rows (operators/rounds.h)
+  // table. For example, a query that retracts or replaces its earlier rows (operators/mini_batch.h)
   // must be the only query that writes to the table.
   [[nodiscard]] Status prepare(kernel::Statement& statement);
   // If a micro-batch is due, makes the operators process the rows that they have buffered. Set
@@ -160,7 +160,7 @@ class Job {
   // most memory.
   [[nodiscard]] Status explain_out_of_memory(const Status& status) const;
 
-  // The next three functions run a job that has several reader threads (see parts.h).
+  // The next three functions run a job that has several reader threads (see reader_pool.h).
   [[nodiscard]] Status read_in_parts();
   [[nodiscard]] Status merge(const std::vector<PartialResult>& partials);
   [[nodiscard]] Status tell_time(const std::vector<PartialResult>& partials,
@@ -186,7 +186,7 @@ class Job {
   [[nodiscard]] bool add_shape(const kernel::Plan& plan, std::string& text) const;
   [[nodiscard]] std::string shape_of_query(const ActiveQuery& query) const;
   // These functions prevent the job from starting with a state that is older than the contents of
-  // its sinks. They use a version number per table, called a mark (worker/table_marks.h).
+  // its sinks. They use a version number per table, called a mark (worker/table_version_guard.h).
   [[nodiscard]] bool has_marks() const {
     return cluster_ != nullptr && output_ != OutputMode::kNowhere;
   }
@@ -201,8 +201,8 @@ class Job {
 
   // The next three functions compute the load metrics that are attached to checkpoints.
   [[nodiscard]] LoadMetrics load();
-  // Returns, for each step of the job (see steps.h), how many rows this thread has processed since
-  // the last call and how long that took.
+  // Returns, for each step of the job (see step_metrics.h), how many rows this thread has processed
+  // since the last call and how long that took.
   [[nodiscard]] std::vector<OperatorStats> take_work();
   [[nodiscard]] std::vector<PartitionLoad> slowest_partitions() const;
 

@@ -37,7 +37,7 @@ class JobFunctions final : public kernel::ExternalFunctions {
   // on_error = 'skip'.
   [[nodiscard]] std::map<std::string, uint64_t> failures() const;
   // Maps each function's name to its option `step`: the name under which the function appears in
-  // the job's per-step metrics (steps.h).
+  // the job's per-step metrics (step_metrics.h).
   [[nodiscard]] const std::map<std::string, std::string>& steps() const { return steps_; }
 
  private:

@@ -12,7 +12,7 @@
 #include <thread>
 
 #include "programs/stream/jobs_test.h"
-#include "programs/stream/kafka/toy_brokers.h"
+#include "programs/stream/kafka/mock_brokers.h"
 
 namespace quorate::stream {
 namespace {

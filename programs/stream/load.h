@@ -12,7 +12,8 @@
 
 namespace quorate::stream {
 
-// StepLoad: the load of one step of the job, which is a source, an operator or a sink (steps.h).
+// StepLoad: the load of one step of the job, which is a source, an operator or a sink
+// (step_metrics.h).
 struct StepLoad {
   std::string name;
   std::vector<size_t> inputs;    // indexes into the list of steps

@@ -2,7 +2,7 @@
 // Tests of which scripts the engine accepts or rejects, and of the positions in its errors.
 #include <gtest/gtest.h>
 
-#include "programs/stream/running_test.h"
+#include "programs/stream/query_instance_test.h"
 
 namespace quorate::stream {
 namespace {

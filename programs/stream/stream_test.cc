@@ -5,7 +5,7 @@
 #include <algorithm>
 
 #include "programs/stream/kernel/batch.h"
-#include "programs/stream/running_test.h"
+#include "programs/stream/query_instance_test.h"
 
 namespace quorate::stream {
 namespace {

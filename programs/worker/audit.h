@@ -7,9 +7,9 @@
 #include <vector>
 
 #include "programs/runner/store.h"
-#include "programs/worker/calls.h"
-#include "programs/worker/drive.h"
+#include "programs/worker/local_driver.h"
 #include "programs/worker/options.h"
+#include "programs/worker/task_client.h"
 
 namespace quorate::worker {
 

@@ -19,11 +19,11 @@
 
 #include "base/status.h"
 #include "base/text.h"
-#include "programs/runner/machine.h"
-#include "programs/worker/calls.h"
+#include "programs/runner/process_pool.h"
 #include "programs/worker/commands.h"
 #include "programs/worker/live_output.h"
 #include "programs/worker/payload.h"
+#include "programs/worker/task_client.h"
 #include "programs/worker/terminal.h"
 
 namespace quorate::worker {

@@ -16,7 +16,7 @@
 
 #include "base/status.h"
 #include "programs/worker/bundle.h"
-#include "programs/worker/keyed_stream.h"
+#include "programs/worker/psk_stream.h"
 
 namespace quorate::worker {
 

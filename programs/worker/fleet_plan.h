@@ -10,9 +10,9 @@
 #include <utility>
 #include <vector>
 
-#include "programs/runner/found.h"
-#include "programs/worker/calls.h"
+#include "programs/runner/discovered_tests.h"
 #include "programs/worker/options.h"
+#include "programs/worker/task_client.h"
 
 namespace quorate::worker {
 

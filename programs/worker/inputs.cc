@@ -16,8 +16,8 @@
 #include <utility>
 
 #include "programs/runner/glob.h"
-#include "programs/runner/machine.h"
-#include "programs/worker/outputs.h"
+#include "programs/runner/process_pool.h"
+#include "programs/worker/output_store.h"
 #include "programs/worker/project.h"
 
 namespace quorate::worker {

@@ -5,7 +5,7 @@
 #include <map>
 #include <utility>
 
-#include "programs/runner/plan/conclusion.h"
+#include "programs/runner/plan/run_verdict.h"
 #include "programs/runner/plan/verdict.h"
 #include "programs/worker/result_text.h"
 

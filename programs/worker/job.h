@@ -21,8 +21,8 @@
 #include <vector>
 
 #include "programs/runner/plan/run.h"
-#include "programs/worker/calls.h"
 #include "programs/worker/payload.h"
+#include "programs/worker/task_client.h"
 
 namespace quorate::worker {
 

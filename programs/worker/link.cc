@@ -13,7 +13,7 @@
 #include <optional>
 #include <utility>
 
-#include "programs/runner/machine.h"
+#include "programs/runner/process_pool.h"
 
 namespace quorate::worker {
 

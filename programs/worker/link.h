@@ -24,7 +24,7 @@
 
 #include "base/status.h"
 #include "programs/runner/child.h"
-#include "programs/worker/calls.h"
+#include "programs/worker/task_client.h"
 
 namespace quorate::worker {
 

@@ -4,7 +4,7 @@
 #include <algorithm>
 
 #include "base/text.h"
-#include "programs/worker/keyed_stream.h"
+#include "programs/worker/psk_stream.h"
 
 namespace quorate::worker {
 namespace {

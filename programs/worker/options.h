@@ -12,7 +12,7 @@
 #include "base/status.h"
 #include "base/time.h"
 #include "programs/runner/store.h"
-#include "programs/worker/calls.h"
+#include "programs/worker/task_client.h"
 
 namespace quorate::worker {
 

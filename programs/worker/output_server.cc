@@ -16,9 +16,9 @@
 #include <utility>
 
 #include "base/text.h"
-#include "programs/runner/machine.h"
 #include "programs/runner/plan/tracker.h"
 #include "programs/runner/plan/words.h"
+#include "programs/runner/process_pool.h"
 
 namespace quorate::worker {
 namespace {

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // OutputServer: serves the complete output of running and finished tasks to their clients, and
-// receives the files that clients upload. See programs/worker/keyed_stream.h for the protocol.
+// receives the files that clients upload. See programs/worker/psk_stream.h for the protocol.
 //
 // There are few clients, so it uses one thread per connection.
 #pragma once
@@ -18,8 +18,8 @@
 
 #include "base/status.h"
 #include "programs/worker/inputs.h"
-#include "programs/worker/keyed_stream.h"
-#include "programs/worker/outputs.h"
+#include "programs/worker/output_store.h"
+#include "programs/worker/psk_stream.h"
 
 namespace quorate::worker {
 

@@ -13,8 +13,8 @@
 
 #include "cli/client/http_client.h"
 #include "programs/runner/adapter/adapter.h"
+#include "programs/runner/discovered_tests.h"
 #include "programs/runner/fields.h"
-#include "programs/runner/found.h"
 #include "programs/runner/glob.h"
 
 namespace quorate::worker {

@@ -9,8 +9,8 @@
 #include <set>
 #include <utility>
 
-#include "programs/runner/plan/conclusion.h"
 #include "programs/runner/plan/result.h"
+#include "programs/runner/plan/run_verdict.h"
 #include "programs/worker/sources.h"
 
 namespace quorate::worker {

@@ -12,11 +12,11 @@
 #include <utility>
 #include <vector>
 
-#include "programs/runner/machine.h"
 #include "programs/runner/plan/ledger.h"
+#include "programs/runner/process_pool.h"
 #include "programs/runner/store.h"
-#include "programs/worker/drive.h"
 #include "programs/worker/fleet_plan.h"
+#include "programs/worker/local_driver.h"
 #include "programs/worker/terminal.h"
 
 namespace quorate::worker {

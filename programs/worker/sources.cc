@@ -10,7 +10,7 @@
 
 #include "programs/runner/adapter/adapter.h"
 #include "programs/runner/ctest.h"
-#include "programs/runner/plan/conclusion.h"
+#include "programs/runner/plan/run_verdict.h"
 #include "programs/runner/plan/schedule.h"
 #include "programs/runner/programs.h"
 #include "programs/runner/pytest_monitor.h"

@@ -5,7 +5,7 @@
 #include <string>
 #include <vector>
 
-#include "programs/runner/found.h"
+#include "programs/runner/discovered_tests.h"
 #include "programs/runner/plan/run.h"
 #include "programs/runner/pytest_monitor.h"
 #include "programs/runner/store.h"

@@ -12,12 +12,12 @@
 #include "base/prng.h"
 #include "programs/runner/child.h"
 #include "programs/worker/bundle.h"
-#include "programs/worker/calls.h"
 #include "programs/worker/file_sender.h"
 #include "programs/worker/live_output.h"
 #include "programs/worker/payload.h"
 #include "programs/worker/project.h"
 #include "programs/worker/result_text.h"
+#include "programs/worker/task_client.h"
 #include "testing/listener.h"
 #include "testing/seed.h"
 

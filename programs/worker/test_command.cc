@@ -15,15 +15,15 @@
 
 #include "base/text.h"
 #include "programs/runner/adapter/adapter.h"
-#include "programs/runner/plan/conclusion.h"
 #include "programs/runner/plan/result.h"
+#include "programs/runner/plan/run_verdict.h"
 #include "programs/runner/plan/screen.h"
 #include "programs/runner/plan/words.h"
 #include "programs/runner/processors.h"
 #include "programs/runner/store.h"
 #include "programs/worker/audit.h"
-#include "programs/worker/drive.h"
-#include "programs/worker/fleet_drive.h"
+#include "programs/worker/fleet_driver.h"
+#include "programs/worker/local_driver.h"
 #include "programs/worker/options.h"
 #include "programs/worker/sources.h"
 

@@ -16,7 +16,7 @@
 #include <string>
 
 #include "programs/runner/plan/resources.h"
-#include "programs/worker/calls.h"
+#include "programs/worker/task_client.h"
 
 namespace quorate::worker {
 

@@ -14,8 +14,8 @@
 #include "programs/runner/child.h"
 #include "programs/runner/ctest.h"
 #include "programs/runner/processors.h"
-#include "programs/worker/calls.h"
 #include "programs/worker/commands.h"
+#include "programs/worker/task_client.h"
 #include "programs/worker/worker.h"
 
 namespace quorate::worker {

@@ -13,7 +13,7 @@
 #include "programs/worker/inputs.h"
 #include "programs/worker/job.h"
 #include "programs/worker/link.h"
-#include "programs/worker/outputs.h"
+#include "programs/worker/output_store.h"
 #include "programs/worker/result_text.h"
 
 namespace quorate::worker {

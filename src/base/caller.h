@@ -1,9 +1,9 @@
 // SPDX-License-Identifier: Apache-2.0
 // Caller: the authenticated sender of a request, with its permissions per service and name prefix.
 //
-// A protocol frontend creates a Caller from credentials (listener/gate.h) and passes it with each
-// command. The typed Apis of the services (service/*/api.h) check it for every name that a command
-// uses. A null Caller allows everything: the call is internal, or access control is off.
+// A protocol frontend creates a Caller from credentials (listener/authenticator.h) and passes it
+// with each command. The typed Apis of the services (service/*/api.h) check it for every name that
+// a command uses. A null Caller allows everything: the call is internal, or access control is off.
 #pragma once
 
 #include <cstdint>

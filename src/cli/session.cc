@@ -15,7 +15,7 @@
 #include <thread>
 
 #include "base/text.h"
-#include "cli/client/other_nodes.h"
+#include "cli/client/node_discovery.h"
 #include "cli/commands.h"
 #include "cli/files.h"
 #include "cli/requests.h"

@@ -5,7 +5,7 @@
 #include <string_view>
 
 #include "base/status.h"
-#include "listener/gate.h"
+#include "listener/authenticator.h"
 
 namespace quorate::http {
 

@@ -28,10 +28,10 @@
 #include "base/status.h"
 #include "base/time.h"
 #include "env/clock.h"
-#include "http/hosts.h"
+#include "http/host_allowlist.h"
 #include "http/router.h"
+#include "listener/authenticator.h"
 #include "listener/byte_budget.h"
-#include "listener/gate.h"
 #include "listener/listener.h"
 
 namespace quorate::http {

@@ -27,7 +27,7 @@
 #include "base/hash.h"
 #include "kv/answers.h"
 #include "kv/commands.h"
-#include "kv/operations.h"
+#include "kv/redis_translator.h"
 #include "kv/state.h"
 #include "state/batch.h"
 #include "state/proposer.h"

@@ -1,6 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The commands of the key-value state machine. Their encoding, limits and rights are derived from
-// their declarations (verb/rules.h), and so are their HTTP routes and CLI flags (form.h).
+// their declarations (verb/rules.h), and so are their HTTP routes and CLI flags
+// (request_builder.h).
 //
 // A command's position in the variant below is its tag on disk, so new commands must be appended.
 // Decoded commands point into the input bytes. Decoding also checks the limits, so the state
@@ -50,7 +51,7 @@ using Command =
                  AcknowledgePops, SweepDeleted, DropSubscriptions, Evict, SetEvictionTarget>;
 
 // The writes that have no command of their own in the state machine. The Api translates each into a
-// batch of Redis commands (a RedisBatch); see operations.h.
+// batch of Redis commands (a RedisBatch); see redis_translator.h.
 using Request =
     std::variant<Delete, Touch, Increment, Append, SetRange, DeleteMany, TouchMany, Txn>;
 

@@ -57,8 +57,8 @@ class Expiration {
 };
 
 // Clients set an Expiration field with the parameter "ttl". The field's Rule can allow one
-// alternative parameter (form.h): "keep_ttl" with kTtlOrKeep, "persist" with kTtlOrPersist, and
-// "expires_at_ms" with kTtlOrTime.
+// alternative parameter (request_builder.h): "keep_ttl" with kTtlOrKeep, "persist" with
+// kTtlOrPersist, and "expires_at_ms" with kTtlOrTime.
 inline constexpr Rule kTtlOrKeep = {.text = "Keep the current expiry time."};
 inline constexpr Rule kTtlOrPersist = {.text = "Remove the expiry."};
 inline constexpr Rule kTtlOrTime = {.text = "When the key expires, in milliseconds since 1970."};

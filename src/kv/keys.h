@@ -20,10 +20,10 @@
 #include "base/status.h"
 #include "kv/change_log.h"
 #include "kv/indexes.h"
+#include "kv/keyspace_table.h"
 #include "kv/record.h"
 #include "kv/rows.h"
-#include "kv/spaces.h"
-#include "state/due.h"
+#include "state/deadline_queue.h"
 #include "state/machine.h"
 #include "state/table.h"
 

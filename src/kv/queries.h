@@ -68,7 +68,7 @@ inline constexpr Rule kKeyPrefix = {.max = limits::kKeyBytesMax};
 inline constexpr Rule kRangeBound = {.max = limits::kKeyBytesMax + 1};
 inline constexpr Rule kIndexName = {.min = 1, .max = limits::kNameBytesMax, .example = R"("ages")"};
 // The rule for a `with_values` field. Clients do not set that field directly, but give its
-// opposite, "keys_only" (form.h).
+// opposite, "keys_only" (request_builder.h).
 inline constexpr Rule kUnlessKeysOnly = {.text = "Return only the keys, without values."};
 inline constexpr Rule kReverse = {.text = "In descending order."};
 inline constexpr Rule kPageLimit = {

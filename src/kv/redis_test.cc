@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/prng.h"
-#include "redis/rig_test.h"
+#include "redis/harness_test.h"
 #include "testing/seed.h"
 
 namespace quorate::kv {

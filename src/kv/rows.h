@@ -34,7 +34,7 @@
 
 #include "kv/change_log.h"
 #include "kv/record.h"
-#include "state/due.h"
+#include "state/deadline_queue.h"
 #include "state/table.h"
 
 namespace quorate::kv {

@@ -8,7 +8,7 @@
 #include "base/assert.h"
 #include "base/limits.h"
 #include "base/text.h"
-#include "kv/redis_part.h"
+#include "kv/redis_executor.h"
 
 namespace quorate::kv {
 namespace {

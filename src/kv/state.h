@@ -18,7 +18,7 @@
 //      A write never changes a dropped keyspace.
 //   2. The work of one command is at most limits::kKvWorkBytesMax. Once the commands of a log entry
 //      have reached kKvEntryWorkBytesMax together, its remaining commands are rejected and change
-//      nothing. redis_part.h describes the limits for Redis commands.
+//      nothing. redis_executor.h describes the limits for Redis commands.
 //
 // A snapshot consists of the format version u8 (currently 4), the revision u64, and the snapshot of
 // the table (table.h).

@@ -11,10 +11,10 @@
 #include <memory>
 #include <string>
 
+#include "kv/answer_printer_test.h"
 #include "kv/json_field.h"
-#include "kv/operations.h"
 #include "kv/ordered.h"
-#include "kv/shown_answers_test.h"
+#include "kv/redis_translator.h"
 #include "state/restart_test.h"
 #include "testing/transcript.h"
 

@@ -8,7 +8,7 @@
 #include <utility>
 
 #include "base/limits.h"
-#include "kv/operations.h"
+#include "kv/redis_translator.h"
 #include "kv/state.h"
 
 namespace quorate::kv {

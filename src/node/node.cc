@@ -172,7 +172,8 @@ void Node::turn() {
   replicas_.replace_diverged();
   turns_.rounds().begin_turn(context_.now);
   // In a new cluster, no group may run until all initial nodes (the founders) have created their
-  // groups. Otherwise a slow founder would look like one that has lost its disk (see founding.h).
+  // groups. Otherwise a slow founder would look like one that has lost its disk (see
+  // bootstrapper.h).
   if (!bootstrapper_.awaits_founders()) {
     turns_.advance(turns_.is_crowded());
   }

@@ -3,7 +3,7 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
-#include "os/station_test.h"
+#include "os/threaded_node_test.h"
 #include "testing/seed.h"
 
 namespace quorate::os {

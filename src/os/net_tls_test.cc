@@ -3,7 +3,7 @@
 #include <cstdlib>
 #include <filesystem>
 
-#include "os/station_test.h"
+#include "os/threaded_node_test.h"
 
 namespace quorate::os {
 namespace {

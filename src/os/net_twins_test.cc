@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of two processes that claim the same node id.
-#include "os/station_test.h"
+#include "os/threaded_node_test.h"
 
 namespace quorate::os {
 namespace {

@@ -25,7 +25,7 @@
 
 #include "base/assert.h"
 #include "os/file.h"
-#include "os/sync_pace.h"
+#include "os/inline_sync_policy.h"
 
 namespace quorate::os {
 namespace {

@@ -21,7 +21,7 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "raft/few.h"
+#include "raft/small_vector.h"
 #include "raft/types.h"
 
 namespace quorate::raft {

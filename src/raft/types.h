@@ -10,7 +10,7 @@
 #include "base/ids.h"
 #include "base/limits.h"
 #include "base/time.h"
-#include "raft/few.h"
+#include "raft/small_vector.h"
 
 namespace quorate::raft {
 

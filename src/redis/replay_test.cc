@@ -13,7 +13,7 @@
 #include <iterator>
 #include <sstream>
 
-#include "redis/rig_test.h"
+#include "redis/harness_test.h"
 #include "state/group_machine.h"
 #include "testing/tree.h"
 

@@ -7,7 +7,7 @@
 #include <set>
 
 #include "resp/families.h"
-#include "resp/place.h"
+#include "resp/reply_target.h"
 
 namespace quorate::resp {
 namespace {

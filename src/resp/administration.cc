@@ -6,7 +6,7 @@
 #include "base/glob.h"
 #include "redis/messages.h"
 #include "resp/families.h"
-#include "resp/place.h"
+#include "resp/reply_target.h"
 
 namespace quorate::resp {
 namespace {

@@ -17,7 +17,7 @@
 #include "env/timer.h"
 #include "kv/api.h"
 #include "kv/keyspaces.h"
-#include "listener/gate.h"
+#include "listener/authenticator.h"
 
 namespace quorate::resp {
 

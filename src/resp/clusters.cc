@@ -5,7 +5,7 @@
 #include <cstdio>
 
 #include "resp/families.h"
-#include "resp/place.h"
+#include "resp/reply_target.h"
 
 namespace quorate::resp {
 

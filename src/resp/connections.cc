@@ -7,7 +7,7 @@
 #include "base/codec.h"
 #include "base/limits.h"
 #include "resp/families.h"
-#include "resp/place.h"
+#include "resp/reply_target.h"
 
 namespace quorate::resp {
 namespace {

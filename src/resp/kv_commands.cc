@@ -12,8 +12,8 @@
 #include "base/limits.h"
 #include "redis/versioned.h"
 #include "resp/families.h"
-#include "resp/place.h"
-#include "resp/txn_words.h"
+#include "resp/reply_target.h"
+#include "resp/txn_arguments.h"
 
 namespace quorate::resp {
 namespace {

@@ -7,7 +7,7 @@
 #include "base/glob.h"
 #include "base/limits.h"
 #include "resp/families.h"
-#include "resp/place.h"
+#include "resp/reply_target.h"
 #include "state/slots.h"
 
 namespace quorate::resp {

@@ -22,7 +22,7 @@
 #include <cstdio>
 #include <string>
 
-#include "resp/rig_test.h"
+#include "resp/harness_test.h"
 #include "testing/transcript.h"
 
 namespace quorate::resp {

@@ -9,9 +9,9 @@
 #include <utility>
 
 #include "base/assert.h"
-#include "resp/place.h"
+#include "resp/protocol/argument_source.h"
 #include "resp/protocol/reply_sink.h"
-#include "resp/protocol/words_source.h"
+#include "resp/reply_target.h"
 #include "verb/schema.h"
 #include "verb/service_info.h"
 

@@ -6,7 +6,7 @@
 
 #include <vector>
 
-#include "rpc/packing_net.h"
+#include "rpc/compressing_net.h"
 
 namespace quorate::rpc {
 namespace {

@@ -33,11 +33,12 @@ enum class ItemKind : uint8_t {
   kRequest = 2,    // an RPC request (calls.h); group 0
   kAnswer = 3,     // an RPC response; group 0
   kHeartbeat = 4,  // the sender is alive (heartbeat.h); group 0
-  kBootstrap = 5,  // the sender's stage in founding the cluster (node/replica/founding.h); group 0
-  kRemoved = 6,    // the receiver was permanently removed; empty; group 0
-  kState = 7,      // the leader's state digest, for a follower to compare (node/replica/group.h)
-  kCache = 8,      // leases and invalidations of cached answers (coherence/messages.h); group 0
-  kTiming = 9,     // measures the round trip, and follows a heartbeat (heartbeat.h); group 0
+  kBootstrap =
+      5,  // the sender's stage in founding the cluster (node/replica/bootstrapper.h); group 0
+  kRemoved = 6,  // the receiver was permanently removed; empty; group 0
+  kState = 7,    // the leader's state digest, for a follower to compare (node/replica/group.h)
+  kCache = 8,    // leases and invalidations of cached answers (coherence/messages.h); group 0
+  kTiming = 9,   // measures the round trip, and follows a heartbeat (heartbeat.h); group 0
 };
 
 inline constexpr uint8_t kFrameVersion = 1;

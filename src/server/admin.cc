@@ -15,9 +15,9 @@
 #include "server/access/certificates.h"
 #include "server/all_services.h"
 #include "server/console/transfer.h"
-#include "server/hazards.h"
 #include "server/node_caches.h"
 #include "server/processes.h"
+#include "server/quorum_risks.h"
 #include "server/set_metric.h"
 #include "server/version.h"
 

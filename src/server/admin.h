@@ -18,7 +18,7 @@
 #include "os/disk.h"
 #include "os/loop.h"
 #include "os/net.h"
-#include "rpc/packing_net.h"
+#include "rpc/compressing_net.h"
 #include "server/backup/backups.h"
 #include "server/config.h"
 #include "server/console/cluster_view.h"

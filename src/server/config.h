@@ -186,8 +186,8 @@ struct ConfigSources {
 [[nodiscard]] Result<Config> load_config(const ConfigSources& sources);
 
 // To prevent DNS rebinding, a node without access control checks the HTTP Host header
-// (http/hosts.h). Returns the allowed names, which come from the setting http.hosts and from the
-// configured addresses of this node and its peers.
+// (http/host_allowlist.h). Returns the allowed names, which come from the setting http.hosts and
+// from the configured addresses of this node and its peers.
 [[nodiscard]] std::vector<std::string> host_names(const Config& config);
 
 // Warnings about settings that are valid but probably a mistake, one sentence each. They are shown

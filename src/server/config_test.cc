@@ -9,8 +9,8 @@
 #include <iterator>
 
 #include "base/prng.h"
-#include "server/assembly.h"
 #include "server/log.h"
+#include "server/node_runtime.h"
 #include "testing/seed.h"
 #include "testing/tree.h"
 

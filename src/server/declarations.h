@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "kv/keyspaces.h"
-#include "listener/gate.h"
+#include "listener/authenticator.h"
 #include "server/access/node_access.h"
 #include "server/config.h"
 #include "server/log.h"

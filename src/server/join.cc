@@ -11,7 +11,7 @@
 #include <thread>
 
 #include "cli/client/http_client.h"
-#include "server/access/start_files.h"
+#include "server/access/startup_files.h"
 #include "server/processes.h"
 #include "state/machine.h"
 

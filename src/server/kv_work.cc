@@ -9,7 +9,7 @@
 #include "base/hash.h"
 #include "base/limits.h"
 #include "kv/commands.h"
-#include "kv/redis_part.h"
+#include "kv/redis_executor.h"
 #include "kv/state.h"
 #include "node/request/pacer.h"
 #include "redis/command.h"

@@ -10,8 +10,8 @@
 #include <vector>
 
 #include "base/text.h"
-#include "resp/protocol/words_source.h"
-#include "server/resp_rig_test.h"
+#include "resp/protocol/argument_source.h"
+#include "server/resp_harness_test.h"
 #include "verb/schema.h"
 
 namespace quorate::resp {

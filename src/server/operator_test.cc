@@ -6,9 +6,9 @@
 #include <utility>
 
 #include "listener/testing.h"
-#include "server/chronicle.h"
-#include "server/hazards.h"
+#include "server/cluster_event_logger.h"
 #include "server/processes.h"
+#include "server/quorum_risks.h"
 
 namespace quorate::server {
 namespace {

@@ -3,7 +3,7 @@
 #include <gtest/gtest.h>
 
 #include "resp/script_test.h"
-#include "server/resp_rig_test.h"
+#include "server/resp_harness_test.h"
 
 namespace quorate::resp {
 namespace {

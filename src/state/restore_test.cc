@@ -4,7 +4,7 @@
 
 #include <gtest/gtest.h>
 
-#include "state/diary_test.h"
+#include "state/append_log_machine_test.h"
 
 namespace quorate::state {
 namespace {

@@ -50,7 +50,7 @@
 #include "base/status.h"
 #include "base/time.h"
 #include "state/batch.h"
-#include "state/due.h"
+#include "state/deadline_queue.h"
 #include "state/machine.h"
 #include "state/slots.h"
 #include "state/table.h"

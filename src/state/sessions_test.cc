@@ -8,7 +8,7 @@
 
 #include "base/limits.h"
 #include "base/prng.h"
-#include "state/diary_test.h"
+#include "state/append_log_machine_test.h"
 #include "testing/seed.h"
 
 namespace quorate::state {

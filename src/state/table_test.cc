@@ -11,7 +11,7 @@
 #include <vector>
 
 #include "base/prng.h"
-#include "state/due.h"
+#include "state/deadline_queue.h"
 #include "testing/seed.h"
 
 namespace quorate::state {

@@ -20,7 +20,7 @@
 #include "base/caller.h"
 #include "base/limits.h"
 #include "base/time.h"
-#include "state/due.h"
+#include "state/deadline_queue.h"
 #include "state/machine.h"
 #include "verb/bytes.h"
 #include "verb/rules.h"

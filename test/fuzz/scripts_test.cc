@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Fuzz targets for Lua scripts, and for the inputs of our own Lua libraries.
-#include "redis/rig_test.h"
+#include "redis/harness_test.h"
 #include "test/fuzz/input_test.h"
 
 namespace quorate::fuzz {

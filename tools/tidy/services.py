@@ -11,15 +11,15 @@ NUMBERS = "src/state/machine.h"
 GENERIC = ("src/verb/", "src/node/", "src/listener/", "src/http/", "src/resp/protocol/",
            "src/cli/", "programs/sim/world/")
 # A server file may name the service that it is named after. These files may name any service.
-LISTS = ("src/server/all_", "src/server/assembly.")
+LISTS = ("src/server/all_", "src/server/node_runtime.")
 # Maps (service, place) to the reason why the server's code there needs that service.
 FOUNDATIONS = {
-    ("kv", "src/server/access/gate."): "the home of a user is a keyspace",
+    ("kv", "src/server/access/node_authenticator."): "the home of a user is a keyspace",
     ("kv", "src/server/backup/backups."): "a restore obeys the memory limit of keys",
     ("kv", "src/server/declarations."): "the file declares keyspaces",
     ("kv", "src/server/key_groups."): "it tells the API of keys where they are",
     ("kv", "src/server/long_commands."): "only Redis commands can run for long",
-    ("kv", "src/server/memory_watch."): "keys are the only data that a node may evict",
+    ("kv", "src/server/memory_monitor."): "keys are the only data that a node may evict",
     ("kv", "src/server/node_caches."): "a cache region holds the keys of a keyspace",
     ("kv", "src/server/resp_"): "a command of Redis is a transaction on keys",
     ("kv", "src/server/console/sampler."): "the same",

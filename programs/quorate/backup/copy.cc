@@ -17,7 +17,7 @@
 #include "meta/state.h"
 #include "redis/command.h"
 #include "service/cache/regions.h"
-#include "service/queue/spread.h"
+#include "service/queue/partition_router.h"
 #include "service/queue/state.h"
 #include "service/stream/state.h"
 

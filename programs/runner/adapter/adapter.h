@@ -16,7 +16,7 @@
 #include <string_view>
 #include <vector>
 
-#include "programs/runner/found.h"
+#include "programs/runner/discovered_tests.h"
 
 namespace quorate::runner {
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the check that no token is granted twice. Each case is a sequence of grants.
-#include "programs/sim/workloads/locks.h"
+#include "programs/sim/workloads/lock_workload.h"
 
 #include <gtest/gtest.h>
 

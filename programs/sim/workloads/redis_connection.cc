@@ -9,7 +9,7 @@
 #include "base/hash.h"
 #include "base/text.h"
 #include "redis/call.h"
-#include "redis/wire/part.h"
+#include "redis/wire/reply_element.h"
 #include "resp/families.h"
 #include "resp/frontend.h"
 

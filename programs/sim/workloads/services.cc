@@ -4,7 +4,7 @@
 #include "coherence/state.h"
 #include "kv/state.h"
 #include "meta/state.h"
-#include "programs/sim/workloads/administrator.h"
+#include "programs/sim/workloads/queue_admin_workload.h"
 #include "programs/sim/workloads/redis_connection.h"
 #include "redis/lua/lua.h"
 #include "service/cache/caches.h"

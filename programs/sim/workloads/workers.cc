@@ -1,9 +1,10 @@
 // SPDX-License-Identifier: Apache-2.0
-// The simulated workers of the task workload. The users who submit the tasks are in fleet.cc.
+// The simulated workers of the task workload. The users who submit the tasks are in
+// task_workload.cc.
 #include <algorithm>
 #include <utility>
 
-#include "programs/sim/workloads/fleet.h"
+#include "programs/sim/workloads/task_workload.h"
 
 namespace quorate::sim {
 namespace {

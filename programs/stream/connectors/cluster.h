@@ -30,8 +30,8 @@ class Cluster {
   [[nodiscard]] virtual std::optional<JobAttempt> attempt() { return std::nullopt; }
 
   // Fails if the job's restored state does not match the contents of its tables. To detect that,
-  // the cluster stores a version number ("mark") for each table; see worker/table_marks.h. The
-  // second argument is what save_marks() returned for the restored checkpoint, or empty.
+  // the cluster stores a version number ("mark") for each table; see worker/table_version_guard.h.
+  // The second argument is what save_marks() returned for the restored checkpoint, or empty.
   [[nodiscard]] virtual Status check_marks(const std::vector<kernel::Statement>&,
                                            std::string_view) {
     return Status::success();

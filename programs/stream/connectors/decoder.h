@@ -16,7 +16,7 @@
 #include <utility>
 #include <vector>
 
-#include "programs/stream/connectors/changes.h"
+#include "programs/stream/connectors/changelog_decoder.h"
 #include "programs/stream/connectors/json.h"
 #include "programs/stream/kernel/batch.h"
 #include "programs/stream/kernel/engine.h"

@@ -3,9 +3,9 @@
 #include <gtest/gtest.h>
 
 #include "base/codec.h"
+#include "programs/stream/kafka/mock_brokers.h"
 #include "programs/stream/kafka/sink.h"
 #include "programs/stream/kafka/source.h"
-#include "programs/stream/kafka/toy_brokers.h"
 #include "programs/stream/kernel/batch.h"
 
 namespace quorate::stream::kafka {

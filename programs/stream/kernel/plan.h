@@ -63,7 +63,7 @@ struct Node {
     kJoin,       // runs `query` over new rows of one input and all rows of the other
     kLookup,     // joins rows with ordinary tables, which do not change
     kQuery,      // runs `query` per window; the windows of all inputs have the same size
-    // The remaining kinds buffer rows and process them in micro-batches (operators/rounds.h).
+    // The remaining kinds buffer rows and process them in micro-batches (operators/mini_batch.h).
     kLimit,         // the first rows
     kOver,          // OVER and ORDER BY, evaluated once the watermark has passed a row
     kTotals,        // aggregation without a window

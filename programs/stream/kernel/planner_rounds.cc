@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The part of Planner that handles joins, sessions, and the operators that process rows in
-// micro-batches called rounds (operators/rounds.h).
+// micro-batches called rounds (operators/mini_batch.h).
 //
 // Most of these operators store their rows by the hash of a key. In each round, they let DuckDB
 // rerun the original SQL clause over the rows of the keys that have changed. That is correct if

@@ -134,7 +134,8 @@ class Operator {
   // Processes rows that were buffered for efficiency. Called when the source has no rows available.
   [[nodiscard]] virtual Status flush_deferred() { return Status::success(); }
 
-  // Processes the buffered rows as one micro-batch, and emits the changes to the result (rounds.h).
+  // Processes the buffered rows as one micro-batch, and emits the changes to the result
+  // (mini_batch.h).
   [[nodiscard]] virtual Status update() { return Status::success(); }
   // Returns true if so many rows are buffered that update() should be called now.
   [[nodiscard]] virtual bool is_full() const { return false; }

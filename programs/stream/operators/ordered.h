@@ -1,10 +1,11 @@
 // SPDX-License-Identifier: Apache-2.0
-// Operators that buffer rows and process them in order (see rounds.h). They never retract a row.
+// Operators that buffer rows and process them in order (see mini_batch.h). They never retract a
+// row.
 #pragma once
 
 #include <string>
 
-#include "programs/stream/operators/rounds.h"
+#include "programs/stream/operators/mini_batch.h"
 
 namespace quorate::stream {
 
@@ -38,8 +39,8 @@ class LimitOperator final : public MiniBatchOperator {
  private:
   [[nodiscard]] Status round() override;
   // Signals the end of input to downstream operators once the limit is reached. Reader threads have
-  // their own copies of this operator (parts.h), which only buffer rows and must never signal the
-  // end. With LIMIT 0, is_done() is true even in those copies, so passed_ > 0 is checked too.
+  // their own copies of this operator (reader_pool.h), which only buffer rows and must never signal
+  // the end. With LIMIT 0, is_done() is true even in those copies, so passed_ > 0 is checked too.
   [[nodiscard]] Time done_to() const override {
     return is_done() && passed_ > 0 ? kernel::kEndOfTime : done_to_;
   }

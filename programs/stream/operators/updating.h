@@ -7,7 +7,7 @@
 #include <map>
 #include <vector>
 
-#include "programs/stream/operators/rounds.h"
+#include "programs/stream/operators/mini_batch.h"
 
 namespace quorate::stream {
 

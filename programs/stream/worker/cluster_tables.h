@@ -11,7 +11,7 @@
 
 #include "programs/stream/connectors/cluster.h"
 #include "programs/stream/worker/assignment.h"
-#include "programs/stream/worker/table_marks.h"
+#include "programs/stream/worker/table_version_guard.h"
 #include "quorate/client.h"
 
 namespace quorate::stream {

@@ -22,7 +22,7 @@
 #include "programs/stream/kernel/flink_text.h"
 #include "programs/stream/worker/cluster_checkpoints.h"
 #include "programs/stream/worker/flink_translate.h"
-#include "programs/stream/worker/table_marks.h"
+#include "programs/stream/worker/table_version_guard.h"
 
 namespace quorate::stream::flink {
 
@@ -301,9 +301,9 @@ Result<std::string> start(Client& client, flink::FlinkGateway& gateway,
     id = gateway.submit(statements);
     RETURN_IF_ERROR(id);
   }
-  // Give each sink table a new version ("mark", see table_marks.h) to record that this job writes
-  // to it. The version is the submission time, which a restart does not change. This step comes
-  // last, so that the sinks do not count as written if Flink rejects the script.
+  // Give each sink table a new version ("mark", see table_version_guard.h) to record that this job
+  // writes to it. The version is the submission time, which a restart does not change. This step
+  // comes last, so that the sinks do not count as written if Flink rejects the script.
   for (const std::string& sink : sinks) {
     marks.advance(sink, assignment.submitted_at_ms);
   }

@@ -8,7 +8,7 @@
 #include <memory>
 #include <thread>
 
-#include "programs/stream/worker/toy_queue_test.h"
+#include "programs/stream/worker/fake_queue_test.h"
 
 namespace quorate::stream {
 namespace {

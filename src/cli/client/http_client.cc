@@ -12,7 +12,7 @@
 #include "base/prng.h"
 #include "cli/client/connection.h"
 #include "cli/client/lease_clock.h"
-#include "cli/client/other_nodes.h"
+#include "cli/client/node_discovery.h"
 
 namespace quorate::client {
 namespace {

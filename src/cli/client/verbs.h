@@ -68,8 +68,8 @@ using ExtraFields = std::vector<std::pair<std::string, std::string>>;
 [[nodiscard]] Call with_key(std::string key = new_idempotency_key());
 // Returns the fields as a JSON request body.
 [[nodiscard]] std::string json_of(const RequestFields& fields);
-// Returns the words of the Redis command for a verb, in the form that resp/protocol/words_source.h
-// describes.
+// Returns the words of the Redis command for a verb, in the form that
+// resp/protocol/argument_source.h describes.
 [[nodiscard]] std::vector<std::string> words_of(std::string_view service, const verb::Verb& verb,
                                                 const RequestFields& fields);
 

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The table of the subcommands of "quorate kv". Most of them send one request, such as kv::Put, and
-// get their summary and flags from the declaration of that struct (kv/form.h).
+// get their summary and flags from the declaration of that struct (kv/request_builder.h).
 #include "kv/api/cli.h"
 
 #include <algorithm>
@@ -11,8 +11,8 @@
 #include "base/text.h"
 #include "cli/commands.h"
 #include "cli/verb_commands.h"
-#include "kv/form.h"
 #include "kv/json_field.h"
+#include "kv/request_builder.h"
 
 namespace quorate::cli {
 

@@ -16,7 +16,7 @@
 #include "cli/typed.h"
 #include "cli/verb_commands.h"
 #include "kv/api/cli.h"
-#include "kv/form.h"
+#include "kv/request_builder.h"
 
 namespace quorate::cli {
 

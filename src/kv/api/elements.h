@@ -12,7 +12,7 @@
 #include <vector>
 
 #include "redis/store.h"
-#include "redis/wire/part.h"
+#include "redis/wire/reply_element.h"
 
 namespace quorate::kv {
 

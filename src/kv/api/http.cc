@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The HTTP endpoints of the key-value service. Each operation needs one KvRoute in the route table
 // below. Its path, fields, response and documentation are derived from the operation's declaration
-// (kv/form.h, kv/responses.h).
+// (kv/request_builder.h, kv/responses.h).
 #include "kv/api/http.h"
 
 #include <algorithm>

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // The HTTP API of the key-value service. /v1/kv/{key} addresses one key, and its value is the raw
 // body. Routes such as /v1/kv:scan work on many keys, and take JSON. The routes are generated from
-// the structs that declare the requests (kv/form.h).
+// the structs that declare the requests (kv/request_builder.h).
 //
 // Keys and values may be any bytes. A key in a path is percent-encoded. In JSON, both are either
 // text ("key") or base64 ("key_base64"). These response headers say which replica has answered, and

@@ -14,7 +14,7 @@
 #include "http/json_fields.h"
 #include "http/message.h"
 #include "kv/api.h"
-#include "kv/form.h"
+#include "kv/request_builder.h"
 
 namespace quorate::http {
 
@@ -39,9 +39,9 @@ class KvQuery final : public verb::FieldSource {
 };
 
 // KvBody: reads the fields of a key-value request from a JSON object, which must outlive the parsed
-// request. It differs from JsonSource in three ways. It knows the special field types of kv/form.h.
-// It accepts an object such as {"key_base64":...} in a list of keys. And it allocates no memory per
-// list item, since a batch may have thousands.
+// request. It differs from JsonSource in three ways. It knows the special field types of
+// kv/request_builder.h. It accepts an object such as {"key_base64":...} in a list of keys. And it
+// allocates no memory per list item, since a batch may have thousands.
 class KvBody final : public verb::FieldSource {
  public:
   // `json` is the text of the object. Only the fields of kv::takes_scalar() need it.

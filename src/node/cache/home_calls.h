@@ -35,8 +35,8 @@
 
 namespace quorate::node {
 
-// The interface through which CacheProtocol (this node's part of the cache protocol, caching.h)
-// calls its node. NodeCache and tests implement it.
+// The interface through which CacheProtocol (this node's part of the cache protocol,
+// cache_protocol.h) calls its node. NodeCache and tests implement it.
 class CacheProtocolHost : public coherence::Leadership {
  public:
   virtual void send(NodeId peer, const coherence::Message& message) = 0;

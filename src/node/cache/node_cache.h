@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
-// NodeCache: connects the cache protocol (caching.h) to a real node. It implements the functions
-// that the protocol needs from the node (CacheProtocolHost), and creates each group's CacheGate,
-// which delays a write until no node can serve the old value from its cache.
+// NodeCache: connects the cache protocol (cache_protocol.h) to a real node. It implements the
+// functions that the protocol needs from the node (CacheProtocolHost), and creates each group's
+// CacheGate, which delays a write until no node can serve the old value from its cache.
 #pragma once
 
 #include <cstdint>
@@ -11,7 +11,7 @@
 #include "base/ids.h"
 #include "base/time.h"
 #include "coherence/home_store.h"
-#include "node/cache/caching.h"
+#include "node/cache/cache_protocol.h"
 #include "node/cache/home_calls.h"
 #include "node/runtime/context.h"
 #include "node/serving/cache_gate.h"
@@ -19,7 +19,7 @@
 namespace quorate::node {
 
 // Saves the unsaved values of a group's write-back caches before a leadership transfer,
-// because no other node has these values (service/cache/savings.h).
+// because no other node has these values (service/cache/write_back_flusher.h).
 //
 //   begin() --> nothing to save ------------------------------> the transfer begins
 //      \-----> all write-backs are due at once --> tick(): all is saved ----^

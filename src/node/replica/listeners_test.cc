@@ -1,5 +1,5 @@
 // SPDX-License-Identifier: Apache-2.0
-#include "node/replica/turns.h"
+#include "node/replica/turn_scheduler.h"
 
 #include <gtest/gtest.h>
 

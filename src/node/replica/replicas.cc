@@ -9,7 +9,7 @@
 #include "base/limits.h"
 #include "base/prng.h"
 #include "meta/placement.h"
-#include "node/replica/turns.h"
+#include "node/replica/turn_scheduler.h"
 #include "node/runtime/peers.h"
 #include "node/storage/storage.h"
 #include "raft/config_change.h"

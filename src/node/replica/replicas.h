@@ -18,10 +18,10 @@
 #include "base/ids.h"
 #include "base/lifetime.h"
 #include "base/status.h"
-#include "node/replica/founding.h"
+#include "node/replica/bootstrapper.h"
 #include "node/replica/group.h"
 #include "node/runtime/context.h"
-#include "node/runtime/ticks.h"
+#include "node/runtime/ticker.h"
 #include "node/storage/storage.h"
 
 namespace quorate::node {

@@ -8,7 +8,7 @@
 #include "base/prng.h"
 #include "meta/types.h"
 #include "node/replica/replicas.h"
-#include "node/replica/turns.h"
+#include "node/replica/turn_scheduler.h"
 #include "node/runtime/peers.h"
 
 namespace quorate::node {

@@ -17,7 +17,7 @@
 #include "env/net.h"
 #include "env/timer.h"
 #include "node/runtime/cluster_clock.h"
-#include "node/runtime/completion_mark.h"
+#include "node/runtime/completion_watermark.h"
 #include "node/runtime/fiber.h"
 #include "node/runtime/options.h"
 #include "node/runtime/write_stalls.h"

@@ -18,7 +18,7 @@
 // the process started, and those that have been running for kLongEntry.
 //
 // The operator can ask to skip a command. The replica then halts before its entry until all
-// replicas have confirmed that they have never completed it (completion_mark.h).
+// replicas have confirmed that they have never completed it (completion_watermark.h).
 #pragma once
 
 #include <array>
@@ -28,7 +28,7 @@
 #include "base/hash.h"
 #include "base/ids.h"
 #include "base/time.h"
-#include "node/runtime/completion_mark.h"
+#include "node/runtime/completion_watermark.h"
 #include "node/runtime/context.h"
 
 namespace quorate::node {

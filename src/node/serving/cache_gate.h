@@ -14,7 +14,7 @@
 #include "base/ids.h"
 #include "base/status.h"
 #include "base/time.h"
-#include "node/serving/reads.h"
+#include "node/serving/read_index_queue.h"
 
 namespace quorate::node {
 

@@ -15,7 +15,7 @@
 #include "base/assert.h"
 #include "base/bytes.h"
 #include "base/ids.h"
-#include "node/serving/reads.h"
+#include "node/serving/read_index_queue.h"
 #include "node/storage/group_state.h"
 #include "state/leases.h"
 

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Queries: decides whether a replica may serve a read now, and otherwise obtains a read index for
-// it from Raft (reads.h). One such ReadIndex request, shared by all waiting reads, is called a
-// "round". The consistency level determines when a read is served:
+// it from Raft (read_index_queue.h). One such ReadIndex request, shared by all waiting reads, is
+// called a "round". The consistency level determines when a read is served:
 //
 //   linearizable   at once under the leader's lease, otherwise after a round
 //   follower       after the leader has sent its commit index
@@ -22,7 +22,7 @@
 
 #include "node/serving/cache_gate.h"
 #include "node/serving/fair_queue.h"
-#include "node/serving/reads.h"
+#include "node/serving/read_index_queue.h"
 #include "node/serving/response_windows.h"
 #include "node/serving/timeouts.h"
 #include "node/serving/upcalls.h"

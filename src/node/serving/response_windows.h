@@ -9,7 +9,7 @@
 #include <cstdint>
 #include <map>
 
-#include "node/serving/reads.h"
+#include "node/serving/read_index_queue.h"
 #include "rpc/frame.h"
 
 namespace quorate::node {

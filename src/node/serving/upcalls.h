@@ -5,7 +5,7 @@
 
 #include "base/ids.h"
 #include "base/time.h"
-#include "node/serving/reads.h"
+#include "node/serving/read_index_queue.h"
 #include "node/serving/response_windows.h"
 #include "node/serving/rounds.h"
 #include "state/batch.h"

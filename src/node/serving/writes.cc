@@ -172,7 +172,7 @@ std::string_view Writes::next_payload() {
 }
 
 // A leader must acknowledge nothing after the entry that removes it, because only the members of
-// the group vote on skipping a command (completion_mark.h).
+// the group vote on skipping a command (completion_watermark.h).
 bool Writes::is_removing_itself() const {
   const raft::Config& config = log_.raft().config();
   return !config.joint() && std::ranges::count(config.voters, context_.options.id) == 0;

@@ -6,7 +6,7 @@
 #include "base/assert.h"
 #include "base/mutant.h"
 #include "node/runtime/peers.h"
-#include "node/storage/flushes.h"
+#include "node/storage/flush_queue.h"
 #include "node/storage/storage.h"
 
 namespace quorate::node {

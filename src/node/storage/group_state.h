@@ -18,7 +18,7 @@
 #include "base/mutant.h"
 #include "base/time.h"
 #include "env/steady_clock.h"
-#include "node/runtime/completion_mark.h"
+#include "node/runtime/completion_watermark.h"
 #include "node/runtime/context.h"
 #include "node/runtime/fiber.h"
 #include "raft/types.h"

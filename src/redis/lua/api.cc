@@ -8,7 +8,7 @@
 
 #include "base/limits.h"
 #include "redis/lua/job.h"
-#include "redis/wire/part.h"
+#include "redis/wire/reply_element.h"
 
 namespace quorate::redis::lua {
 namespace {

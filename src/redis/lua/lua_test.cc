@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The expected replies are those of Redis 7.0.15, unless a test notes a difference.
-#include "redis/rig_test.h"
+#include "redis/harness_test.h"
 
 namespace quorate::redis {
 namespace {

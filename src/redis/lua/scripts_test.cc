@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Tests of the script and function commands, which need a Lua interpreter.
-#include "redis/rig_test.h"
+#include "redis/harness_test.h"
 
 namespace quorate::redis {
 namespace {

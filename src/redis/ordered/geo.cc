@@ -6,7 +6,7 @@
 #include <vector>
 
 #include "redis/families.h"
-#include "redis/number/earth.h"
+#include "redis/number/geohash.h"
 #include "redis/ordered/sorted_set.h"
 
 namespace quorate::redis::ordered {

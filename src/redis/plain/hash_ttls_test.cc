@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // The TTLs of hash fields as time passes, which the comparison with Redis cannot cover.
-#include "redis/rig_test.h"
+#include "redis/harness_test.h"
 
 namespace quorate::redis {
 namespace {

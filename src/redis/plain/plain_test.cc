@@ -5,7 +5,7 @@
 #include <sstream>
 
 #include "base/limits.h"
-#include "redis/rig_test.h"
+#include "redis/harness_test.h"
 
 namespace quorate::redis {
 namespace {

@@ -4,7 +4,7 @@
 #include <algorithm>
 
 #include "resp/families.h"
-#include "resp/place.h"
+#include "resp/reply_target.h"
 
 namespace quorate::resp {
 namespace {

@@ -3,8 +3,8 @@
 #include <algorithm>
 
 #include "resp/families.h"
-#include "resp/place.h"
 #include "resp/pubsub/tracking.h"
+#include "resp/reply_target.h"
 
 namespace quorate::resp {
 namespace {

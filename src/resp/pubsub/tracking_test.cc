@@ -3,7 +3,7 @@
 
 #include <gtest/gtest.h>
 
-#include "resp/rig_test.h"
+#include "resp/harness_test.h"
 
 namespace quorate::resp {
 namespace {

@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "server/access/node_access.h"
 
-#include "server/access/gate.h"
+#include "server/access/node_authenticator.h"
 #include "server/access/secrets.h"
 
 namespace quorate::server {

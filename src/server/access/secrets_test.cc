@@ -3,7 +3,7 @@
 
 #include <gtest/gtest.h>
 
-#include "server/access/gate.h"
+#include "server/access/node_authenticator.h"
 
 namespace quorate::server {
 namespace {

@@ -20,7 +20,7 @@
 #include "http/router.h"
 #include "server/console/busy_locks.h"
 #include "server/console/cluster_view.h"
-#include "server/console/event_watch.h"
+#include "server/console/event_detector.h"
 #include "server/console/live.h"
 #include "server/console/sample.h"
 #include "server/console/sampler.h"

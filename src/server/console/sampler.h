@@ -21,7 +21,7 @@
 #include "http/router.h"
 #include "node/node.h"
 #include "os/disk.h"
-#include "server/console/event_watch.h"
+#include "server/console/event_detector.h"
 #include "server/console/sample.h"
 #include "server/long_commands.h"
 

@@ -10,7 +10,7 @@
 #include <vector>
 
 #include "node/node.h"
-#include "server/console/event_watch.h"
+#include "server/console/event_detector.h"
 #include "verb/service_info.h"
 
 namespace quorate::server {

@@ -12,7 +12,7 @@
 
 #include "kv/api.h"
 #include "kv/state.h"
-#include "service/cache/reader.h"
+#include "service/cache/caching_proposer.h"
 
 namespace quorate::service::cache {
 namespace {

@@ -6,8 +6,8 @@
 #include <utility>
 
 #include "meta/state.h"
-#include "service/cache/moves.h"
 #include "service/cache/redis_address.h"
+#include "service/cache/region_migrator.h"
 #include "verb/bytes.h"
 
 namespace quorate::service::cache {

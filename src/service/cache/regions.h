@@ -6,8 +6,8 @@
 // settings change, each node applies them to its cache the next time it uses the region.
 //
 // The local replica may lag, so each data group checks that a request was routed by the current
-// settings (moves.h). A node whose request is rejected asks the meta group's leader for the
-// settings, and completes any change to them that was interrupted.
+// settings (region_migrator.h). A node whose request is rejected asks the meta group's leader for
+// the settings, and completes any change to them that was interrupted.
 #pragma once
 
 #include <map>

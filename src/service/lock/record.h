@@ -28,7 +28,7 @@
 
 #include "base/assert.h"
 #include "base/limits.h"
-#include "service/lock/book.h"
+#include "service/lock/lock_table.h"
 #include "verb/fields.h"
 
 namespace quorate::service::lock {

@@ -2,14 +2,14 @@
 // State: the replicated state machine for the locks of one group.
 //
 // A Table stores one record per owner and one per lock that an owner holds (record.h). The Table
-// provides the snapshot and the digest, and the in-memory objects of book.h are derived from its
-// records. The only other state is a few monotonic counters for owner numbers, wait ids (tickets),
-// fencing tokens and statistics. All locks of a group share one token counter, so an unused lock
-// needs no record to remember its last token.
+// provides the snapshot and the digest, and the in-memory objects of lock_table.h are derived from
+// its records. The only other state is a few monotonic counters for owner numbers, wait ids
+// (tickets), fencing tokens and statistics. All locks of a group share one token counter, so an
+// unused lock needs no record to remember its last token.
 //
 // Invariants:
 //
-//   1. The invariants of book.h hold after each command.
+//   1. The invariants of lock_table.h hold after each command.
 //   2. A new token is larger than all earlier tokens of all locks in the group.
 //   3. due_ contains exactly the lease ends of all owners and the deadlines of all waits.
 //   4. A rejected command changes nothing except the deadlock counter.
@@ -28,10 +28,10 @@
 
 #include "base/status.h"
 #include "service/lock/answers.h"
-#include "service/lock/book.h"
 #include "service/lock/commands.h"
+#include "service/lock/lock_table.h"
 #include "service/lock/wait_graph.h"
-#include "state/due.h"
+#include "state/deadline_queue.h"
 #include "state/machine.h"
 #include "state/registry.h"
 #include "state/table.h"

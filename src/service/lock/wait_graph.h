@@ -25,7 +25,7 @@
 #include <string_view>
 #include <vector>
 
-#include "service/lock/book.h"
+#include "service/lock/lock_table.h"
 #include "state/machine.h"
 
 namespace quorate::service::lock {

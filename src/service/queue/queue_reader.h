@@ -8,7 +8,7 @@
 #include <string_view>
 
 #include "service/queue/answers.h"
-#include "service/queue/book.h"
+#include "service/queue/queue_index.h"
 #include "service/queue/record.h"
 #include "service/queue/verbs.h"
 #include "state/spill.h"

@@ -970,7 +970,8 @@ Answer State::answer(const Peek& query) const {
   return reader_of(*queue).peek(query);
 }
 
-// Reports only this Raft group's partition of the queue. The caller (spread.h) merges all of them.
+// Reports only this Raft group's partition of the queue. The caller (partition_router.h) merges all
+// of them.
 Answer State::answer(const Partitions& query) const {
   const Queue* const queue = find_staying(query.queue);
   if (queue == nullptr) {

@@ -2,10 +2,10 @@
 // State: the replicated state machine for the queues of one group.
 //
 // All persistent state is in a Table (record.h): messages, their delivery state, deduplication ids
-// and fence marks (the highest fencing token seen for each lock). The delivery order (book.h) and
-// the timers are derived from the table. Invariants:
+// and fence marks (the highest fencing token seen for each lock). The delivery order
+// (queue_index.h) and the timers are derived from the table. Invariants:
 //
-//   1. The invariants of book.h hold after each command.
+//   1. The invariants of queue_index.h hold after each command.
 //   2. A message is in flight for at most one consumer, and at most one message per key is in
 //      flight.
 //   3. A receipt is valid until its message is delivered again, nacked, removed or dead. It
@@ -27,13 +27,13 @@
 
 #include "base/status.h"
 #include "service/queue/answers.h"
-#include "service/queue/book.h"
+#include "service/queue/partition_router.h"
+#include "service/queue/queue_index.h"
 #include "service/queue/queue_reader.h"
 #include "service/queue/record.h"
 #include "service/queue/snapshot.h"
-#include "service/queue/spread.h"
 #include "service/queue/verbs.h"
-#include "state/due.h"
+#include "state/deadline_queue.h"
 #include "state/machine.h"
 #include "state/registry.h"
 #include "state/spill.h"

@@ -24,7 +24,7 @@
 #include "service/stream/limits.h"
 #include "service/stream/record.h"
 #include "service/stream/verbs.h"
-#include "state/due.h"
+#include "state/deadline_queue.h"
 #include "state/machine.h"
 #include "state/registry.h"
 #include "state/table.h"

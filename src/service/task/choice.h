@@ -9,7 +9,7 @@
 #include <set>
 #include <vector>
 
-#include "service/task/book.h"
+#include "service/task/scheduler_index.h"
 #include "service/task/verbs.h"
 
 namespace quorate::service::task {

@@ -10,13 +10,13 @@
 #include <string_view>
 #include <vector>
 
-#include "service/task/book.h"
 #include "service/task/choice.h"
 #include "service/task/limits.h"
-#include "service/task/runs.h"
-#include "service/task/tasks.h"
+#include "service/task/run_lifecycle.h"
+#include "service/task/scheduler_index.h"
+#include "service/task/task_lifecycle.h"
 #include "service/task/verbs.h"
-#include "state/due.h"
+#include "state/deadline_queue.h"
 #include "state/table.h"
 
 namespace quorate::service::task {

@@ -9,7 +9,7 @@
 #include <utility>
 #include <vector>
 
-#include "service/task/book.h"
+#include "service/task/scheduler_index.h"
 
 namespace quorate::service::task {
 

@@ -7,7 +7,7 @@
 
 #include <string_view>
 
-#include "service/task/tasks.h"
+#include "service/task/task_lifecycle.h"
 
 namespace quorate::service::task {
 

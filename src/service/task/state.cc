@@ -194,7 +194,7 @@ std::string_view reason_of(const RunRecord& run) {
 
 // Returns the failure message of an attempt. A worker that stops a task for a timeout always
 // reports a message. A timeout without a message therefore came from the cluster's own deadline
-// (result_deadline() in tasks.cc).
+// (result_deadline() in task_lifecycle.cc).
 std::string_view message_of(const AttemptRecord& last) {
   if (last.verdict == Verdict::kTimedOut && last.message.empty()) {
     return "its worker did not stop it in time";

@@ -23,13 +23,13 @@
 #include <vector>
 
 #include "base/status.h"
-#include "service/task/book.h"
 #include "service/task/dispatcher.h"
-#include "service/task/runs.h"
-#include "service/task/suites.h"
-#include "service/task/tasks.h"
+#include "service/task/run_lifecycle.h"
+#include "service/task/scheduler_index.h"
+#include "service/task/suite_history.h"
+#include "service/task/task_lifecycle.h"
 #include "service/task/verbs.h"
-#include "state/due.h"
+#include "state/deadline_queue.h"
 #include "state/machine.h"
 #include "state/registry.h"
 #include "state/table.h"

@@ -9,9 +9,9 @@
 #include <vector>
 
 #include "base/text.h"
-#include "resp/place.h"
+#include "resp/protocol/argument_source.h"
 #include "resp/protocol/reply_sink.h"
-#include "resp/protocol/words_source.h"
+#include "resp/reply_target.h"
 #include "resp/verb_rows.h"
 #include "service/cache/caches.h"
 

@@ -7,7 +7,7 @@
 #include <vector>
 
 #include "base/text.h"
-#include "service/stream/api/guarded_api.h"
+#include "service/stream/api/authorized_api.h"
 #include "verb/service_info.h"
 
 namespace quorate::service {

@@ -8,7 +8,7 @@
 #include "http/arguments.h"
 #include "http/bind_verbs.h"
 #include "http/json_fields.h"
-#include "service/stream/api/guarded_api.h"
+#include "service/stream/api/authorized_api.h"
 #include "service/stream/api/http_form.h"
 
 namespace quorate::http {

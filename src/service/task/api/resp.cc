@@ -7,8 +7,8 @@
 #include <utility>
 #include <vector>
 
-#include "resp/place.h"
-#include "resp/protocol/words_source.h"
+#include "resp/protocol/argument_source.h"
+#include "resp/reply_target.h"
 #include "resp/verb_rows.h"
 #include "service/task/state.h"
 

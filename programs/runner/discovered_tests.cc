@@ -1,0 +1,57 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/discovered_tests.h"
+
+#include <poll.h>
+#include <unistd.h>
+
+#include <cerrno>
+#include <cstring>
+#include <fstream>
+#include <iterator>
+
+#include "programs/runner/child.h"
+
+namespace quorate::runner {
+
+Result<CapturedOutput> capture(const Command& command) {
+  ChildOptions options;
+  options.words = command.words;
+  options.environment = environment_of(command, inherited_environment());
+  options.errors = StderrMode::kInherited;
+  Result<Child> child = Child::start(options);
+  RETURN_IF_ERROR(child);
+  CapturedOutput captured;
+  while (child->output() >= 0) {
+    pollfd wait = {child->output(), POLLIN, 0};
+    (void)poll(&wait, 1, -1);
+    const auto bytes = Child::read(child->output());
+    if (bytes && bytes->empty()) {
+      child->close_output();
+    }
+    captured.output += bytes.value_or("");
+  }
+  captured.ending = child->wait();
+  const std::string error = child->start_error();
+  if (!error.empty()) {
+    return Status(Code::kUnavailable, "cannot run " + command.words.front() + ": " + error);
+  }
+  return captured;
+}
+
+Result<std::string> read_text(const std::string& path) {
+  std::ifstream file(path, std::ios::binary);
+  if (!file) {
+    return Status(Code::kNotFound, "cannot read " + path + ": " + std::strerror(errno));
+  }
+  return std::string(std::istreambuf_iterator<char>(file), std::istreambuf_iterator<char>());
+}
+
+std::string text_or_nothing(const std::string& path) {
+  Result<std::string> text = read_text(path);
+  if (!text.ok()) {
+    return "";
+  }
+  return std::move(*text);
+}
+
+}  // namespace quorate::runner

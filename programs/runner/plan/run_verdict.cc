@@ -1,0 +1,52 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/runner/plan/run_verdict.h"
+
+#include <algorithm>
+
+#include "programs/runner/plan/words.h"
+
+namespace quorate::runner {
+
+RunVerdict conclude(const Progress& run) {
+  const TestLedger& ledger = run.ledger();
+  // kLost means that the test's workers died, which says nothing about the tested code. Such a test
+  // makes the run incomplete rather than failed.
+  if (ledger.failures() > ledger.count(Outcome::kLost)) {
+    return RunVerdict::kFailed;
+  }
+  const bool has_all = std::all_of(ledger.records().begin(), ledger.records().end(),
+                                   [](const LedgerRecord& record) { return record.is_done; });
+  if (ledger.failures() > 0 || !has_all || !run.is_complete()) {
+    return RunVerdict::kIncomplete;
+  }
+  if (ledger.records().empty()) {
+    return RunVerdict::kEmpty;
+  }
+  return RunVerdict::kPassed;
+}
+
+std::string repetition_in_words(size_t tests) {
+  return "Repeating " + in_words(tests, "test") + ": pytest was lost before its session ended.\n";
+}
+
+AttemptReport loss_of_session(size_t tests) {
+  AttemptReport report;
+  report.outcome = Outcome::kLost;
+  report.message =
+      "cannot confirm the results of " + in_words(tests, "test") +
+      ": pytest never reported the end of its session, so fixture teardown may have failed";
+  return report;
+}
+
+std::optional<AttemptReport> failure_of_session(const Event& ended) {
+  if (ended.ending.exit_code == 0 && ended.ending.signal == 0) {
+    return std::nullopt;
+  }
+  AttemptReport report;
+  report.outcome = ended.ending.signal == 0 ? Outcome::kFailed : Outcome::kCrashed;
+  report.message = "outside of any test, pytest ended with " + describe(ended.ending);
+  report.output = ended.report.output;
+  return report;
+}
+
+}  // namespace quorate::runner

@@ -1,0 +1,450 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/safety_checker.h"
+
+#include <algorithm>
+
+#include "base/hash.h"
+#include "rpc/frame.h"
+
+namespace quorate::sim {
+namespace {
+
+std::string who(NodeId id, GroupId group) {
+  return "node " + std::to_string(id.value()) + " group " + std::to_string(group.value()) + ": ";
+}
+
+bool promises(const Buffer& bytes) {
+  const auto kind = bytes.empty() ? uint8_t{0} : static_cast<uint8_t>(bytes.view().front());
+  return kind == raft::VoteAnswer::kKind || kind == raft::AppendAnswer::kKind;
+}
+
+}  // namespace
+
+std::string RaftPromises::note(NodeId from, NodeId to, std::string_view frame) {
+  rpc::FrameReader reader(Buffer::copy(frame));
+  rpc::FrameItem item;
+  while (reader.next(item)) {
+    if (item.kind != rpc::ItemKind::kRaft || !promises(item.bytes)) {
+      continue;
+    }
+    Result<raft::Message> message = raft::decode_message(item.bytes);
+    if (message.ok()) {
+      message->to = to;
+      const std::string broken = note(from, item.group, *message);
+      if (!broken.empty()) {
+        return broken;
+      }
+    }
+  }
+  return "";
+}
+
+std::string RaftPromises::note(NodeId from, GroupId group, const raft::Message& message) {
+  const auto* const vote = message.as<raft::VoteAnswer>();
+  const auto* const answer = message.as<raft::AppendAnswer>();
+  if ((vote == nullptr || vote->refused) && (answer == nullptr || answer->refused)) {
+    return "";
+  }
+  VoteAndAck& made = made_[{from, group}];
+  if (vote != nullptr) {
+    if (message.term == made.voted_in && message.to != made.candidate) {
+      return who(from, group) + "votes for node " + std::to_string(message.to.value()) +
+             " in term " + std::to_string(message.term.value()) + ", but already voted for node " +
+             std::to_string(made.candidate.value());
+    }
+    if (message.term > made.voted_in) {
+      made.voted_in = message.term;
+      made.candidate = message.to;
+    }
+    return "";
+  }
+  if (message.term > made.acked_in) {
+    made.acked_in = message.term;
+    made.acked = answer->matched;
+  } else if (message.term == made.acked_in) {
+    made.acked = std::max(made.acked, answer->matched);
+  }
+  return "";
+}
+
+std::string RaftPromises::check(NodeId id, GroupId group, const raft::Node& raft) const {
+  const auto found = made_.find({id, group});
+  if (found == made_.end()) {
+    return "";
+  }
+  const VoteAndAck& made = found->second;
+  const bool voted = raft.term() == made.voted_in && raft.vote() == made.candidate;
+  if (raft.term() < made.voted_in || (raft.term() == made.voted_in && !voted)) {
+    return who(id, group) + "was restarted and has forgotten its vote in term " +
+           std::to_string(made.voted_in.value());
+  }
+  if (raft.term() == made.acked_in && raft.last_index() < made.acked) {
+    return who(id, group) + "was restarted and has entries only up to " +
+           std::to_string(raft.last_index().value()) + ", but had acknowledged " +
+           std::to_string(made.acked.value());
+  }
+  return "";
+}
+
+namespace {
+
+// The number of state digests kept per group. A replica that lags further behind is compared only
+// at the end of the simulation.
+constexpr size_t kDigestsMax = 4096;
+// Leader completeness is checked for at most this many of the newest committed entries.
+constexpr uint64_t kLeaderCheckEntriesMax = 2000;
+
+std::string text(Index index) { return std::to_string(index.value()); }
+std::string text(Term term) { return std::to_string(term.value()); }
+
+uint64_t hash_of(const raft::Entry& entry) {
+  const uint64_t head = mix64(entry.index.value() ^ mix64(entry.term.value())) ^
+                        static_cast<uint64_t>(entry.at.micros()) ^
+                        static_cast<uint64_t>(entry.kind);
+  return hash64(entry.payload.view(), head) | 1;
+}
+
+const char* name_of(raft::Role role) {
+  switch (role) {
+    case raft::Role::kFollower: return "follower";
+    case raft::Role::kPreCandidate: return "pre-candidate";
+    case raft::Role::kCandidate: return "candidate";
+    case raft::Role::kLeader: return "leader";
+  }
+  return "?";
+}
+
+}  // namespace
+
+SafetyChecker::SafetyChecker(Cluster& cluster) : cluster_(cluster), world_(cluster.world()) {
+  cluster_.network().set_tap([this](NodeId from, NodeId to, std::string_view frame) {
+    std::string broken;
+    if (cluster_.speaks(from)) {
+      broken = promises_.note(from, to, frame);
+    }
+    if (!broken.empty()) {
+      violation(from, broken);
+    }
+  });
+}
+
+void SafetyChecker::observe(NodeId id) {
+  node::Node* const node = cluster_.node(id);
+  if (node == nullptr || !violation_.empty()) {
+    return;
+  }
+  const IncarnationId life = cluster_.life(id);
+  if (seen_.size() <= id.value()) {
+    seen_.resize(id.value() + 1);
+  }
+  std::vector<ObservedReplica>& replicas = seen_[id.value()];
+  replicas.resize(cluster_.plan().groups + 1);
+  for (uint32_t g = 0; g <= cluster_.plan().groups; ++g) {
+    const node::Group* const group = node->group(GroupId(g));
+    if (group == nullptr) {
+      promises_.forget(id, GroupId(g));
+      continue;
+    }
+    ObservedReplica& seen = replicas[g];
+    const uint64_t birth = cluster_.birth(id, GroupId(g));
+    if (seen.life != life || seen.birth != birth) {
+      seen = ObservedReplica{};
+      seen.life = life;
+      seen.birth = birth;
+      meet(id, *group);
+    }
+    if (seen.changes != group->raft().changes() || seen.applied != group->applied()) {
+      seen.changes = group->raft().changes();
+      group->raft().check_invariants();
+      observe(id, *group, seen);
+    }
+  }
+}
+
+// Checks that a restarted or newly created replica still remembers the vote that it cast, and still
+// has the entries that it acknowledged.
+void SafetyChecker::meet(NodeId id, const node::Group& group) {
+  if (group.raft().suspect()) {
+    promises_.forget(id, group.id());  // the replica knows that its disk was lost
+  }
+  const std::string forgotten = promises_.check(id, group.id(), group.raft());
+  if (!forgotten.empty() && !cluster_.damaged(id)) {
+    violation(id, forgotten);
+  }
+}
+
+void SafetyChecker::observe(NodeId id, const node::Group& group, ObservedReplica& seen) {
+  const raft::Node& raft = group.raft();
+  if (raft.term() < seen.term) {
+    report(id, group, "the term went back from " + text(seen.term));
+  }
+  if (raft.role() != seen.role || raft.term() != seen.term) {
+    check_role(id, group, seen);
+  }
+  if (raft.has_holes() != seen.holes) {
+    world_.count(seen.holes ? "hole_repaired" : "hole_found");
+    seen.holes = raft.has_holes();
+  }
+  if (raft.quiet() != seen.quiet) {
+    world_.count(seen.quiet ? "group_woken" : "group_quiet");
+    seen.quiet = raft.quiet();
+  }
+  const Term last_term = raft.term_at(raft.last_index());
+  if (raft.last_index() != seen.last || last_term != seen.last_term) {
+    seen.last = raft.last_index();
+    seen.last_term = last_term;
+    check_config(id, group, seen);
+  }
+  if (raft.commit() != seen.commit) {
+    check_commit(id, group, seen);
+  }
+  if (group.applied() != seen.applied) {
+    check_digest(id, group, seen);
+  }
+}
+
+void SafetyChecker::check_role(NodeId id, const node::Group& group, ObservedReplica& seen) {
+  const raft::Node& raft = group.raft();
+  if (world_.tracing()) {
+    world_.trace(id, "group " + std::to_string(group.id().value()) + " " + name_of(raft.role()) +
+                         " in term " + text(raft.term()) + ", last " + text(raft.last_index()) +
+                         ", commit " + text(raft.commit()));
+  }
+  const bool began = raft.role() == raft::Role::kLeader &&
+                     (seen.role != raft::Role::kLeader || seen.term != raft.term());
+  seen.role = raft.role();
+  seen.term = raft.term();
+  if (!began) {
+    return;
+  }
+  History& history = histories_[group.id()];
+  if (!history.leaders.empty()) {
+    world_.count("leader_change");
+  }
+  const auto [it, fresh] = history.leaders.emplace(raft.term(), id);
+  if (!fresh && it->second != id) {
+    report(id, group,
+           "leads in term " + text(raft.term()) + ", and so did node " +
+               std::to_string(it->second.value()));
+  }
+  check_leader(id, group, history);
+  check_leases(id, group);
+}
+
+// No node may lead while the leader of an earlier term has a lease, because the old leader would
+// still serve reads.
+void SafetyChecker::check_leases(NodeId id, const node::Group& group) {
+  for (const NodeId other : cluster_.ids()) {
+    const node::Group* peer = nullptr;
+    if (other != id && cluster_.speaks(other)) {
+      peer = cluster_.node(other)->group(group.id());
+    }
+    if (peer != nullptr && peer->raft().term() < group.raft().term() &&
+        peer->raft().lease_read(cluster_.clock(other).local()).has_value()) {
+      report(id, group,
+             "leads in term " + text(group.raft().term()) + " while the lease of node " +
+                 std::to_string(other.value()) + " in term " + text(peer->raft().term()) +
+                 " is still valid");
+    }
+  }
+}
+
+void SafetyChecker::check_leader(NodeId id, const node::Group& group, const History& history) {
+  const raft::Node& raft = group.raft();
+  uint64_t newest = history.entries.empty() ? 0 : history.entries.size() - 1;
+  while (newest > 0 && history.entries[newest].committed_in >= raft.term()) {
+    --newest;
+  }
+  if (raft.last_index().value() < newest) {
+    report(id, group,
+           "was elected with a log that ends at index " + text(raft.last_index()) + ", but index " +
+               std::to_string(newest) + " is committed");
+    return;
+  }
+  const uint64_t first =
+      std::max<uint64_t>({1, raft.first_index().value(),
+                          newest > kLeaderCheckEntriesMax ? newest - kLeaderCheckEntriesMax : 1});
+  for (uint64_t i = first; i <= newest; ++i) {
+    const Term committed = history.entries[i].term;
+    if (!committed.none() && raft.term_at(Index(i)) != committed) {
+      report(id, group,
+             "was elected with entry " + std::to_string(i) + " of term " +
+                 text(raft.term_at(Index(i))) + ", but that of term " + text(committed) +
+                 " is committed");
+      return;
+    }
+  }
+}
+
+void SafetyChecker::check_commit(NodeId id, const node::Group& group, ObservedReplica& seen) {
+  const raft::Node& raft = group.raft();
+  if (raft.commit() < seen.commit) {
+    report(id, group, "the commit index went back from " + text(seen.commit));
+  }
+  std::vector<CommittedEntry>& entries = histories_[group.id()].entries;
+  const uint64_t last = raft.commit().value();
+  if (entries.size() <= last) {
+    entries.resize(last + 1);
+  }
+  const uint64_t first = std::max(seen.commit.next().value(), raft.first_index().value());
+  for (uint64_t i = std::max<uint64_t>(first, 1); i <= last; ++i) {
+    CommittedEntry& known = entries[i];
+    const Term term = raft.term_at(Index(i));
+    const raft::Entry* const entry = raft.entry_at(Index(i));
+    const uint64_t hash = entry == nullptr ? 0 : hash_of(*entry);
+    if (!known.term.none() && known.term != term) {
+      report(id, group,
+             "committed entry " + std::to_string(i) + " of term " + text(term) + ", but node " +
+                 std::to_string(known.first_seen_at.value()) + " committed that of term " +
+                 text(known.term));
+      return;
+    }
+    if (known.hash != 0 && hash != 0 && known.hash != hash) {
+      report(id, group,
+             "entry " + std::to_string(i) + " differs from that of node " +
+                 std::to_string(known.first_seen_at.value()) + " although their terms are equal");
+      return;
+    }
+    if (known.term.none()) {
+      known.term = term;
+      known.committed_in = raft.term();
+      known.first_seen_at = id;
+    }
+    if (known.hash == 0) {
+      known.hash = hash;
+    }
+  }
+  seen.commit = raft.commit();
+}
+
+// Checks that the replica uses the newest membership configuration in its log, even an uncommitted
+// one. Raft requires this so that any two majorities overlap. The rule is checked directly, because
+// breaking it has visible effects only after a rare sequence of restarts and elections.
+void SafetyChecker::check_config(NodeId id, const node::Group& group, ObservedReplica& seen) {
+  const raft::Node& raft = group.raft();
+  for (Index i = seen.last; i > seen.commit; i = Index(i.value() - 1)) {
+    const raft::Entry* const entry = raft.entry_at(i);
+    if (entry == nullptr || entry->kind != raft::EntryKind::kConfig) {
+      continue;
+    }
+    if (raft.config_index() < i) {
+      report(id, group,
+             "uses the configuration of entry " + text(raft.config_index()) +
+                 ", but its log has a newer one at " + text(i));
+    }
+    return;
+  }
+}
+
+void SafetyChecker::check_digest(NodeId id, const node::Group& group, ObservedReplica& seen) {
+  if (seen.applied > group.applied()) {
+    report(id, group, "the applied index went back from " + text(seen.applied));
+  }
+  seen.applied = group.applied();
+  if (group.state().is_halted() && !cluster_.has_run_newer(id)) {
+    report(id, group, "is halted, although this node never ran a newer release");
+  }
+  if (group.state().is_halted()) {
+    return;  // a halted replica may lack a snapshot that a newer release wrote
+  }
+  if (!group.state().is_between_entries()) {
+    return;
+  }
+  const auto compare = [&](std::map<Index, uint64_t>& values, uint64_t value, const char* what) {
+    if (values.emplace(group.applied(), value).first->second != value) {
+      report(id, group,
+             std::string("has ") + what + " that differs from a peer's at applied index " +
+                 text(group.applied()));
+    }
+    if (values.size() > kDigestsMax) {
+      values.erase(values.begin());
+    }
+  };
+  History& history = histories_[group.id()];
+  compare(history.digests, group.machine().digest(), "a state digest");
+  if (const std::optional<uint64_t> steps = group.machine().steps_of(group.applied())) {
+    compare(history.steps, *steps, "a step count");
+  }
+}
+
+std::string SafetyChecker::replicas_of(GroupId id) const {
+  std::string all;
+  for (const NodeId peer : cluster_.ids()) {
+    const node::Node* const node = cluster_.node(peer);
+    const node::Group* const group = node == nullptr ? nullptr : node->group(id);
+    if (group != nullptr) {
+      all += "; " + group->raft().describe();
+    }
+  }
+  return all;
+}
+
+std::string SafetyChecker::differences() {
+  for (uint32_t g = 0; g <= cluster_.plan().groups; ++g) {
+    const GroupId id(g);
+    const NodeId leader = cluster_.leader_of(id);
+    if (leader.none()) {
+      return "group " + std::to_string(g) + " has no leader" + replicas_of(id);
+    }
+    const node::Group& first = *cluster_.node(leader)->group(id);
+    const raft::Config& config = first.raft().config();
+    if (config.joint()) {
+      return "group " + std::to_string(g) + " is still in joint consensus";
+    }
+    if (std::count(config.voters.begin(), config.voters.end(), leader) == 0) {
+      return "group " + std::to_string(g) + " has a leader that is not a voter";
+    }
+    for (const NodeId peer : cluster_.ids()) {
+      const bool member = std::count(config.voters.begin(), config.voters.end(), peer) +
+                              std::count(config.learners.begin(), config.learners.end(), peer) >
+                          0;
+      if (!member || cluster_.refused(peer)) {
+        continue;
+      }
+      node::Node* const node = cluster_.node(peer);
+      const node::Group* const group = node == nullptr ? nullptr : node->group(id);
+      const std::string who =
+          "node " + std::to_string(peer.value()) + " group " + std::to_string(g);
+      if (group == nullptr) {
+        return who + " is not running";
+      }
+      if (group->applied() != first.raft().last_index() || group->raft().has_holes()) {
+        return who + " applied " + text(group->applied()) + " of " +
+               text(first.raft().last_index()) +
+               (group->raft().has_holes() ? ", with lost entries" : "") + replicas_of(id);
+      }
+      if (group->machine().digest() != first.machine().digest()) {
+        return who + " has a state digest that differs from its leader's";
+      }
+    }
+  }
+  if (cluster_.plan().placement == 0) {
+    return "";
+  }
+  return cluster_.unsettled();
+}
+
+uint64_t SafetyChecker::committed() const {
+  uint64_t sum = 0;
+  for (const auto& [group, history] : histories_) {
+    if (!history.entries.empty()) {
+      sum += history.entries.size() - 1;
+    }
+  }
+  return sum;
+}
+
+void SafetyChecker::report(NodeId id, const node::Group& group, const std::string& what) {
+  violation(id, "node " + std::to_string(id.value()) + " group " +
+                    std::to_string(group.id().value()) + ": " + what);
+}
+
+void SafetyChecker::violation(NodeId id, const std::string& what) {
+  if (violation_.empty()) {
+    violation_ = what;
+    world_.trace(id, "BREACH " + violation_);
+    world_.stop();
+  }
+}
+
+}  // namespace quorate::sim

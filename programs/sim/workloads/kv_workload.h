@@ -1,0 +1,102 @@
+// SPDX-License-Identifier: Apache-2.0
+// KvWorkload: the workload for the key-value service. Its clients and watchers send random requests
+// to random nodes.
+//
+// Each Raft group has its own keyspace with a quota. Two indexes, one of them unique, are created
+// before the first key is written. A third index is created and dropped under load. Clients put and
+// delete keys, write batches, write pairs of keys in a transaction, read keys, query indexes, and
+// take tokens from rate limiters. Watchers follow the changes, continue at another node when theirs
+// fails, and start again when their revision has been compacted. kv_checker.h checks the results.
+#pragma once
+
+#include <cstdint>
+#include <map>
+#include <memory>
+#include <string>
+#include <vector>
+
+#include "programs/sim/workloads/kv_checker.h"
+#include "programs/sim/workloads/services.h"
+#include "programs/sim/world/cluster.h"
+#include "programs/sim/world/workload.h"
+
+namespace quorate::sim {
+
+class KvWorkload final : public Workload {
+ public:
+  explicit KvWorkload(Cluster& cluster);
+
+  void start() override;
+  void after_event(NodeId id) override;
+  // Returns true if no client has a request in flight, and every watcher has seen all changes.
+  [[nodiscard]] bool idle() override;
+  [[nodiscard]] std::string unfinished() override;
+  // Returns a description of the first violation, or "".
+  [[nodiscard]] std::string check();
+  [[nodiscard]] uint64_t operations() const { return operations_; }
+  [[nodiscard]] uint64_t answered() const { return answered_; }
+
+ private:
+  class WatcherSink;
+  struct Client {
+    uint64_t operation = 0;  // responses to earlier operations are ignored
+    bool busy = false;
+    NodeId node;
+    GroupId group;
+    uint64_t floor = 0;  // the newest revision applied anywhere when the request was sent
+  };
+  struct Watcher {
+    uint64_t number = 0;
+    GroupId group;
+    std::string prefix;
+    NodeId node;
+    IncarnationId life;
+    std::shared_ptr<WatcherSink> watcher_sink;
+    bool started = false;  // the watch has a revision from which it can resume
+    KvChecker::ObservedWatch watched;
+  };
+  struct RateLimitBucket {
+    uint64_t number = 0;
+    uint64_t sent = 0;
+    uint64_t allowed = 0;
+  };
+
+  void rest(Client& client);
+  void begin(Client& client);
+  // Runs one of the setup steps that precede the random load: creating the two indexes, writing the
+  // first pair of keys, and setting the quota. Each is repeated until it succeeds.
+  void prepare(Client& client, kv::Api& api, uint64_t step);
+  void act(Client& client, kv::Api& api);
+  void put(Client& client, kv::Api& api);
+  void put_many(Client& client, kv::Api& api);
+  void put_pair(Client& client, kv::Api& api, bool first);
+  void remove(Client& client, kv::Api& api);
+  void get(Client& client, kv::Api& api);
+  [[nodiscard]] Stamp clock_of(NodeId node);
+  void background_read(GroupId group, const std::string& key);
+  void find(Client& client, kv::Api& api);
+  void take_token(Client& client, kv::Api& api);
+  void turn_index(Client& client, kv::Api& api);
+  [[nodiscard]] std::string make(StoreValue value);
+  [[nodiscard]] StoreValue any_value();
+  // Returns true if this is the response that the client is waiting for, and then schedules its
+  // next operation. Returns false for a late response, or one from a crashed node.
+  [[nodiscard]] bool hears(Client& client, uint64_t operation, NodeId node, const Status& status);
+  void prepared(Client& client, uint64_t step, const Status& status);
+
+  void follow(Watcher& watcher);
+  void open(Watcher& watcher);
+  void on_end(Watcher& watcher, const Status& status);
+
+  KvChecker judge_;
+  std::vector<Client> clients_;
+  std::vector<Watcher> watchers_;
+  std::map<GroupId, uint64_t> prepared_;  // the number of setup steps that have succeeded, by group
+  std::map<GroupId, RateLimitBucket> buckets_;
+  std::map<std::pair<NodeId, GroupId>, Index> applied_;
+  uint64_t next_value_ = 1;
+  uint64_t operations_ = 0;
+  uint64_t answered_ = 0;
+};
+
+}  // namespace quorate::sim

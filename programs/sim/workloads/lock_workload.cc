@@ -1,0 +1,806 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/workloads/lock_workload.h"
+
+#include <algorithm>
+#include <iterator>
+#include <utility>
+
+#include "kv/commands.h"
+
+namespace quorate::sim {
+
+void FencingChecker::write(LockFrontend& via, const LockKey& lock, Token token) {
+  FencedResource& resource = resources_[lock];
+  resource.sent = std::max(resource.sent, token);
+  const std::string key = "guarded-" + std::to_string(lock.first) + "-" + lock.second;
+  const std::string value = std::to_string(token.value());
+  via.kv().write(
+      kv::Put{.key = key, .value = value},
+      {.timeout = Duration::seconds(1), .fence = {verb::DomainId(lock.first), lock.second, token}},
+      [this, lock, token](const Result<kv::PutResult>& written, const state::AnswerOrigin&) {
+        if (written.ok()) {
+          on_written(lock, token, written->revision);
+        } else if (written.status().code() == Code::kPreconditionFailed) {
+          on_refused(lock, token);
+        }
+      });
+}
+
+void FencingChecker::on_written(const LockKey& lock, Token token, Revision revision) {
+  world_.count("lock_fenced_write");
+  std::map<Revision, Token>& written = resources_[lock].written;
+  const auto here = written.emplace(revision, token).first;
+  const bool follows = here == written.begin() || std::prev(here)->second <= token;
+  const bool leads = std::next(here) == written.end() || token <= std::next(here)->second;
+  if ((!follows || !leads) && first_violation_.empty()) {
+    first_violation_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
+                       " was accepted out of order, at revision " +
+                       std::to_string(revision.value());
+  }
+}
+
+void FencingChecker::on_refused(const LockKey& lock, Token token) {
+  world_.count("lock_fenced_off");
+  if (token >= resources_[lock].sent && first_violation_.empty()) {
+    first_violation_ = "the token " + std::to_string(token.value()) + " of " + lock.second +
+                       " was rejected although no newer token was used for that lock";
+  }
+}
+
+using service::lock::Acquire;
+using service::lock::Mode;
+
+TokenChecker::Kind TokenChecker::note(GroupId group, const Acquire& asked, Token token,
+                                      Instant now) {
+  if (!tokens_[group].insert(token).second) {
+    if (may_have_entered(asked, token)) {
+      return Kind::kEntered;
+    }
+    return Kind::kTwice;
+  }
+  for (const Acquire::Item& item : asked.items) {
+    const LockKey key(asked.who.domain.value(), std::string(item.name));
+    told_[key][token] = {.owner = std::string(asked.who.owner), .mode = item.mode, .at = now};
+  }
+  return Kind::kNew;
+}
+
+void TokenChecker::lost(const std::string& owner, uint32_t domain, Instant asked) {
+  for (auto& [key, tokens] : told_) {
+    for (auto& [token, told] : tokens) {
+      const bool is_meant = key.first == domain && told.owner == owner && told.at <= asked;
+      told.is_over = told.is_over || is_meant;
+    }
+  }
+}
+
+bool TokenChecker::was_entered(const Acquire& asked, const Acquire::Item& item, Token token) const {
+  const auto found = told_.find(LockKey(asked.who.domain.value(), std::string(item.name)));
+  if (found == told_.end() || item.mode == Mode::kPermits) {
+    return false;
+  }
+  const Tokens& tokens = found->second;
+  const auto own =
+      std::find_if(std::make_reverse_iterator(tokens.lower_bound(token)), tokens.rend(),
+                   [&](const auto& entry) { return entry.second.owner == asked.who.owner; });
+  return own != tokens.rend() && has_still(tokens, std::prev(own.base()));
+}
+
+bool TokenChecker::may_have_entered(const Acquire& asked, Token token) const {
+  bool is_of_one = false;
+  for (const Acquire::Item& item : asked.items) {
+    const auto found = told_.find(LockKey(asked.who.domain.value(), std::string(item.name)));
+    if (found == told_.end()) {
+      return false;
+    }
+    const Tokens& tokens = found->second;
+    const auto is_own = [&](const auto& entry) { return entry.second.owner == asked.who.owner; };
+    const auto own =
+        std::find_if(std::make_reverse_iterator(tokens.upper_bound(token)), tokens.rend(), is_own);
+    if (own == tokens.rend() || !has_still(tokens, std::prev(own.base()))) {
+      return false;
+    }
+    is_of_one = is_of_one || own->first == token;
+  }
+  return is_of_one;
+}
+
+// Returns false if the grant `own` is known to have ended. A later grant of the same lock proves
+// this in two cases:
+// - The later grant went to another owner, and conflicts with `own`.
+// - The same owner upgraded from shared to exclusive, which replaces the token.
+// Other grants to the same owner prove nothing: an owner that still holds the lock gets a new token
+// when it re-acquires the lock together with another lock.
+bool TokenChecker::has_still(const Tokens& tokens, Tokens::const_iterator own) {
+  const ObservedGrant& mine = own->second;
+  return !mine.is_over && std::none_of(std::next(own), tokens.end(), [&](const auto& entry) {
+    const ObservedGrant& later = entry.second;
+    const bool excludes = later.mode == Mode::kExclusive || mine.mode == Mode::kExclusive;
+    return excludes && (later.owner != mine.owner || mine.mode == Mode::kShared);
+  });
+}
+
+namespace {
+
+namespace lock = service::lock;
+
+// A client considers a request lost if no response arrives within this timeout plus the time that
+// the request may wait for a lock.
+constexpr Duration kLockTimeout = Duration::seconds(2);
+constexpr std::string_view kSemaphore = "permits";
+constexpr uint64_t kPermits = 3;
+
+bool is_exclusive(lock::Mode mode) { return mode == lock::Mode::kExclusive; }
+
+bool exclude(const lock::Acquire::Item& one, const lock::Acquire::Item& other) {
+  return one.name == other.name &&
+         (one.mode != lock::Mode::kShared || other.mode != lock::Mode::kShared);
+}
+
+}  // namespace
+
+LockWorkload::LockWorkload(Cluster& cluster)
+    : Workload(cluster, cluster.plan().lock_clients),
+      fenced_(world_),
+      clients_(cluster.plan().lock_clients) {
+  for (uint32_t i = 0; i < clients_.size(); ++i) {
+    clients_[i].number = i + 1;
+  }
+}
+
+void LockWorkload::start() {
+  for (Client& client : clients_) {
+    rest(client);
+  }
+  if (!clients_.empty()) {
+    check_waits();
+  }
+}
+
+void LockWorkload::rest(Client& client) {
+  client.resting = true;
+  client.held.clear();
+  client.released_keys.clear();
+  client.valid.clear();
+  ++client.session;
+  ++client.step;
+  world_.after(pause(), [this, &client] {
+    if (client.resting && !stopped_) {
+      begin(client);
+    }
+  });
+}
+
+void LockWorkload::begin(Client& client) {
+  client.resting = false;
+  client.owner = "c" + std::to_string(client.number) + "." + std::to_string(client.session);
+  client.lease = Duration::millis(prng_.between(1'000, 3'000));
+  client.steps_left = static_cast<int>(prng_.between(1, 4));
+  client.silent = false;
+  client.node = cluster_.any_entry_node(prng_);
+  send_heartbeat(client, client.session);
+  step(client);
+}
+
+LockFrontend* LockWorkload::frontend(Client& client) {
+  if (!cluster_.running(client.node) || cluster_.is_paused(client.node)) {
+    client.node = cluster_.any_entry_node(prng_);
+  }
+  if (!cluster_.running(client.node) || cluster_.is_paused(client.node)) {
+    return nullptr;
+  }
+  return cluster_.frontend<LockFrontend>(client.node);
+}
+
+// ---- leases ------------------------------------------------------------------------------------
+
+void LockWorkload::send_heartbeat(Client& client, uint64_t session) {
+  if (client.session != session || client.resting || client.silent) {
+    return;
+  }
+  world_.after(client.lease / 4, [this, &client, session] { send_heartbeat(client, session); });
+  LockFrontend* const via = frontend(client);
+  for (const auto& [domain, until] : client.valid) {
+    if (via == nullptr) {
+      return;
+    }
+    via->api().call(lock::Renew{{lock::DomainId(domain), client.owner}}, {},
+                    [this, &client, session, domain = domain, sent = world_.now()](
+                        const Result<lock::OwnerLease>& answer, const state::AnswerOrigin&) {
+                      if (client.session == session) {
+                        on_heartbeat(client, domain, sent, answer.status());
+                      }
+                    });
+  }
+}
+
+void LockWorkload::on_heartbeat(Client& client, uint32_t domain, Instant sent,
+                                const Status& status) {
+  if (!status.ok() && status.code() != Code::kLeaseLost) {
+    return;
+  }
+  if (!status.ok()) {
+    check_lease(client, domain, sent);
+    std::erase_if(client.held, [&](const HeldLock& held) { return held.key.first == domain; });
+    given_.lost(client.owner, domain, sent);
+    world_.count("lock_owner_lost");
+    return;
+  }
+  world_.count("lock_heartbeat");
+  renew(client, domain, sent);
+  for (const HeldLock& held : client.held) {
+    if (held.key.first == domain) {
+      check_belief(client, held);
+    }
+  }
+}
+
+// Checks that the server did not expire a lease too early. Called when a heartbeat has failed with
+// lease_lost. That response is wrong if the client held a lock when it sent the heartbeat, and the
+// lease is still valid by the client's own clock.
+void LockWorkload::check_lease(const Client& client, uint32_t domain, Instant sent) {
+  for (const HeldLock& held : client.held) {
+    if (held.key.first == domain && held.since <= sent && believes(client, held)) {
+      complain(client.owner + " lost " + held.key.second + " of domain " + std::to_string(domain) +
+               " before its lease expired");
+    }
+  }
+}
+
+// Extends the client's view of its lease after a successful request. If the lease had already
+// expired, the client forgets its old locks. The success does not prove that they survived: the
+// server may have expired the owner, and then recreated it for the client's next acquire.
+void LockWorkload::renew(Client& client, uint32_t domain, Instant sent) {
+  Instant& until = client.valid[domain];
+  if (world_.now() >= until) {
+    std::erase_if(client.held, [&](const HeldLock& held) { return held.key.first == domain; });
+  }
+  until = std::max(until, sent + client.lease);
+}
+
+bool LockWorkload::believes(const Client& client, const HeldLock& held) const {
+  const auto until = client.valid.find(held.key.first);
+  return !client.resting && until != client.valid.end() && world_.now() < until->second;
+}
+
+void LockWorkload::check_belief(const Client& client, const HeldLock& held) {
+  if (!believes(client, held)) {
+    return;
+  }
+  for (const Client& other : clients_) {
+    for (const HeldLock& theirs : other.held) {
+      const bool excludes = is_exclusive(held.mode) || is_exclusive(theirs.mode);
+      if (&other != &client && theirs.key == held.key && excludes && believes(other, theirs)) {
+        complain(client.owner + " and " + other.owner + " both hold " + held.key.second +
+                 " of domain " + std::to_string(held.key.first));
+      }
+    }
+  }
+}
+
+// ---- steps -------------------------------------------------------------------------------------
+
+void LockWorkload::step(Client& client) {
+  const uint64_t step = ++client.step;
+  if (stopped_ || client.steps_left-- <= 0) {
+    if (prng_.bernoulli(1, 6)) {
+      abandon(client);
+    } else {
+      give_back(client);
+    }
+    return;
+  }
+  world_.after(Duration::nanos(prng_.between(0, cluster_.plan().think.nanos())),
+               [this, &client, step] {
+                 if (client.step == step) {
+                   use(client);
+                 }
+               });
+}
+
+void LockWorkload::write(Client& client) {
+  LockFrontend* const via = frontend(client);
+  for (const HeldLock& held : client.held) {
+    if (via != nullptr && held.mode == lock::Mode::kExclusive && prng_.bernoulli(1, 2)) {
+      fenced_.write(*via, held.key, held.token);
+    }
+  }
+}
+
+// Provokes a race in which another client is granted lock A just as this client begins to wait for
+// lock B. The client releases A, and requests B as soon as the release is acknowledged. It cannot
+// request B first, because the workload's checks assume that a waiting owner releases nothing.
+void LockWorkload::part_with_one(Client& client) {
+  LockFrontend* const via = frontend(client);
+  if (via == nullptr) {
+    go_on(client);
+    return;
+  }
+  const size_t at = prng_.below(client.held.size());
+  const HeldLock held = client.held[at];
+  const lock::OwnerRef who{lock::DomainId(held.key.first), client.owner};
+  const uint64_t step = ++client.step;
+  client.held.erase(client.held.begin() + static_cast<std::ptrdiff_t>(at));
+  client.released_keys.insert(held.key);
+  via->api().call(
+      lock::Release{who, held.key.second, 0, held.token}, {.timeout = Duration::seconds(1)},
+      [this, &client, step](const Result<lock::ReleaseResult>& answer, const state::AnswerOrigin&) {
+        if (client.step == step && answer.ok()) {
+          world_.count("lock_parted_with");
+          go_on(client);
+        }
+      });
+  world_.after(kLockTimeout, [this, &client, step] {
+    if (client.step == step) {
+      give_back(client);  // no response to the release, so end the session
+    }
+  });
+}
+
+void LockWorkload::use(Client& client) {
+  write(client);
+  if (!client.held.empty() && prng_.bernoulli(1, 3)) {
+    part_with_one(client);
+  } else {
+    go_on(client);
+  }
+}
+
+void LockWorkload::go_on(Client& client) {
+  const auto shared =
+      std::find_if(client.held.begin(), client.held.end(),
+                   [](const HeldLock& held) { return held.mode == lock::Mode::kShared; });
+  if (shared != client.held.end() && prng_.bernoulli(1, 4)) {
+    client.is_upgrade = true;
+    client.names = {shared->key.second};
+    client.asked = {};
+    client.asked.who = {lock::DomainId(shared->key.first), client.owner};
+    client.asked.items = {{.name = client.names.front()}};
+  } else {
+    choose(client);
+  }
+  ask(client, prng_.bernoulli(1, 5) ? Duration() : Duration::millis(prng_.between(200, 3'000)));
+}
+
+void LockWorkload::choose(Client& client) {
+  const SimulationPlan& plan = cluster_.plan();
+  client.is_upgrade = false;
+  client.names.clear();
+  client.asked = {};
+  const auto domain = static_cast<uint32_t>(prng_.below(plan.lock_domains));
+  client.asked.who = {lock::DomainId(domain), client.owner};
+  client.asked.lease = client.lease;
+  const size_t count = prng_.bernoulli(1, 4) ? 2 : 1;
+  for (int tries = 0; tries < 8 && client.names.size() < count; ++tries) {
+    std::string name;
+    if (prng_.bernoulli(1, 8)) {
+      name = std::string(kSemaphore);
+    } else {
+      name = "lock-" + std::to_string(prng_.below(plan.locks));
+    }
+    const bool is_had =
+        client.released_keys.contains(LockKey(domain, name)) ||
+        std::any_of(client.held.begin(), client.held.end(),
+                    [&](const HeldLock& held) { return held.key == LockKey(domain, name); });
+    if (!is_had &&
+        std::find(client.names.begin(), client.names.end(), name) == client.names.end()) {
+      client.names.push_back(name);
+    }
+  }
+  for (const std::string& name : client.names) {
+    lock::Acquire::Item item{.name = name};
+    if (name == kSemaphore) {
+      item.mode = lock::Mode::kPermits;
+      item.permits = 1 + prng_.below(2);
+      item.limit = kPermits;
+    } else if (prng_.bernoulli(2, 5)) {
+      item.mode = lock::Mode::kShared;
+    }
+    client.asked.items.push_back(item);
+  }
+}
+
+void LockWorkload::ask(Client& client, Duration wait) {
+  LockFrontend* const via = frontend(client);
+  if (client.asked.items.empty() || via == nullptr) {
+    step(client);
+    return;
+  }
+  const uint64_t step = ++client.step;
+  client.sent = world_.now();
+  client.queued = Instant::never();
+  client.overtakers.clear();
+  client.floors.clear();
+  const uint32_t domain = client.asked.who.domain.value();
+  for (const std::string& name : client.names) {
+    client.floors[LockKey(domain, name)] = told_[LockKey(domain, name)].largest;
+  }
+  client.valid.try_emplace(domain, Instant());
+  client.asked.wait = wait;
+  world_.count("lock_asked");
+  note(client, client.is_upgrade ? "upgrades" : "asks for");
+  const verb::CallOptions options = {.timeout = Duration::seconds(1)};
+  const auto on_end = [this, &client, step](const Result<lock::AcquireResult>& answer,
+                                            const state::AnswerOrigin& origin) {
+    if (client.step == step) {
+      on_answer(client, answer, origin);
+    }
+  };
+  const uint64_t id =
+      client.is_upgrade
+          ? via->api().call(lock::Upgrade{client.asked.who, client.names.front(), wait}, options,
+                            on_end)
+          : via->api().call(client.asked, options, on_end);
+  const bool leaves = prng_.bernoulli(1, 10);
+  const Duration timeout = leaves ? Duration::millis(prng_.between(5, 400)) : wait + kLockTimeout;
+  world_.after(timeout, [this, &client, step, id, leaves, life = cluster_.life(client.node)] {
+    if (client.step != step) {
+      return;
+    }
+    if (!leaves && cluster_.plan().faults.empty()) {
+      complain(client.owner + " never received the outcome of its wait");
+    }
+    if (cluster_.running(client.node) && cluster_.life(client.node) == life) {
+      cluster_.frontend<LockFrontend>(client.node)->api().give_up(id);
+    }
+    give_back(client);
+  });
+}
+
+void LockWorkload::on_answer(Client& client, const Result<lock::AcquireResult>& answer,
+                             const state::AnswerOrigin& origin) {
+  if (answer.ok()) {
+    granted(client, answer->token);
+    return;
+  }
+  const Status& status = answer.status();
+  world_.count("lock_" + std::string(row_of(status.code()).name));
+  if (status.code() == Code::kDeadlock) {
+    judge_deadlock(client, status, origin);
+  }
+  const bool is_known =
+      row_of(status.code()).retry == RetrySafety::kNo && status.code() != Code::kLeaseLost;
+  if (is_known) {
+    step(client);
+  } else {
+    give_back(client);
+  }
+}
+
+void LockWorkload::granted(Client& client, Token token) {
+  const uint32_t domain = client.asked.who.domain.value();
+  const bool is_first = is_given_first(client, token);
+  if (is_first) {
+    check_fair(client, token);
+  } else {
+    world_.count("lock_entered_again");
+  }
+  renew(client, domain, client.sent);
+  world_.count("lock_granted");
+  note(client, "has token " + std::to_string(token.value()) + " of");
+  for (const lock::Acquire::Item& item : client.asked.items) {
+    const LockKey key(domain, std::string(item.name));
+    if (is_first && token <= client.floors[key]) {
+      complain(client.owner + " got a token for " + key.second + " that is not the newest");
+    }
+    Token& largest = told_[key].largest;
+    largest = std::max(largest, token);
+    std::erase_if(client.held, [&](const HeldLock& held) { return held.key == key; });
+    client.held.push_back({key, item.mode, token, world_.now()});
+    check_belief(client, client.held.back());
+  }
+  step(client);
+}
+
+// Checks that fencing tokens are unique, and returns true if this token is new. A token may repeat
+// only if the client has re-acquired a lock that it still holds. Such a request must not have been
+// queued, unless it asked for more permits of a semaphore.
+bool LockWorkload::is_given_first(const Client& client, Token token) {
+  const GroupId group = group_of(client.asked.who.domain.value());
+  const TokenChecker::Kind kind = given_.note(group, client.asked, token, world_.now());
+  const bool may_wait =
+      std::any_of(client.asked.items.begin(), client.asked.items.end(),
+                  [](const lock::Acquire::Item& it) { return it.mode == lock::Mode::kPermits; });
+  const bool is_entered =
+      kind == TokenChecker::Kind::kEntered && (may_wait || client.queued == Instant::never());
+  if (kind != TokenChecker::Kind::kNew && !is_entered) {
+    complain(client.owner + " got a fencing token that had already been granted");
+  }
+  return kind == TokenChecker::Kind::kNew;
+}
+
+// Checks fairness: if client A was already queued when client B sent a conflicting request, A must
+// get the smaller token. B's response may arrive before A's, so B's token is saved in A's
+// `overtakers`, and compared when A receives its own token.
+void LockWorkload::check_fair(const Client& client, Token token) {
+  for (const auto& [number, theirs] : client.overtakers) {
+    if (theirs < token) {
+      complain("c" + std::to_string(number) + " overtook " + client.owner +
+               ", which was queued first");
+    }
+  }
+  if (client.is_upgrade) {
+    return;
+  }
+  for (Client& other : clients_) {
+    const bool was_before = &other != &client && other.queued != Instant::never() &&
+                            other.queued < client.sent && !other.resting &&
+                            other.asked.who.domain == client.asked.who.domain;
+    const bool excludes =
+        was_before &&
+        std::any_of(client.asked.items.begin(), client.asked.items.end(), [&](const auto& mine) {
+          return !given_.was_entered(client.asked, mine, token) &&
+                 std::any_of(other.asked.items.begin(), other.asked.items.end(),
+                             [&mine](const auto& theirs) { return exclude(mine, theirs); });
+        });
+    if (excludes) {
+      other.overtakers.emplace_back(client.number, token);
+    }
+  }
+}
+
+void LockWorkload::give_back(Client& client) {
+  if (LockFrontend* const via = frontend(client)) {
+    const auto heard_by_nobody = [](const auto&, const state::AnswerOrigin&) {};
+    // Release some locks by name, without a token. The client may have lost them by now, and the
+    // release must not affect the next holder.
+    for (const HeldLock& held : client.held) {
+      const lock::OwnerRef who{lock::DomainId(held.key.first), client.owner};
+      if (prng_.bernoulli(1, 2)) {
+        via->api().call(lock::Release{who, held.key.second, 0, {}}, {}, heard_by_nobody);
+      }
+    }
+    for (const auto& [domain, until] : client.valid) {
+      const lock::OwnerRef who{lock::DomainId(domain), client.owner};
+      via->api().call(lock::CloseOwner{who}, {}, heard_by_nobody);
+    }
+  }
+  rest(client);
+}
+
+// Simulates a client that stops its heartbeats for longer than its lease. It then writes under its
+// stale tokens, and either releases its locks late or never.
+void LockWorkload::abandon(Client& client) {
+  world_.count("lock_abandoned");
+  client.silent = true;
+  const uint64_t step = ++client.step;
+  const Duration sleep = client.lease * prng_.between(1, 4);
+  world_.after(sleep, [this, &client, step] {
+    if (client.step == step) {
+      write(client);  // another client probably holds its locks by now
+      if (prng_.bernoulli(1, 2)) {
+        give_back(client);
+      } else {
+        rest(client);
+      }
+    }
+  });
+}
+
+// ---- the end of the simulation ------------------------------------------------------------------
+
+bool LockWorkload::has_fault(std::string_view kind) const {
+  const std::vector<FaultRule>& faults = cluster_.plan().faults;
+  return std::any_of(faults.begin(), faults.end(),
+                     [&](const FaultRule& rule) { return rule.kind == kind; });
+}
+
+bool LockWorkload::idle() { return clients_.empty() || unfinished().empty(); }
+
+// Describes what has not finished yet, such as locks left behind by clients that are gone. Such
+// locks are tolerated if the simulation injects clock jumps. After a jump, a group's time may stand
+// still until the clocks have caught up, and no lease expires meanwhile.
+std::string LockWorkload::unfinished() {
+  for (const Client& client : clients_) {
+    if (!client.resting) {
+      return client.owner + " has not ended";
+    }
+  }
+  for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
+    const lock::State* const state = state_of(GroupId(number));
+    const lock::Usage usage = state == nullptr
+                                  ? lock::Usage()
+                                  : std::get<lock::Usage>(state->query(lock::Stats{}, Stamp()));
+    if (usage.owners + usage.locks != 0 && !has_fault("jump")) {
+      return "group " + std::to_string(number) + " still has " + std::to_string(usage.owners) +
+             " owners and " + std::to_string(usage.locks) + " locks of clients that are gone";
+    }
+  }
+  return "";
+}
+
+void LockWorkload::note(const Client& client, const std::string& what) {
+  if (!world_.tracing()) {
+    return;
+  }
+  std::string text = client.owner + " " + what;
+  for (const lock::Acquire::Item& item : client.asked.items) {
+    text += " " + std::string(item.name);
+    if (item.mode == lock::Mode::kShared) {
+      text += " (shared)";
+    }
+  }
+  world_.trace(client.node, text + " in domain " + std::to_string(client.asked.who.domain.value()));
+}
+
+// ---- checks that use the state of the replicas --------------------------------------------------
+namespace {
+
+namespace lock = service::lock;
+
+constexpr Duration kWaitCheckInterval = Duration::millis(10);
+// The time within which a deadlock across lock domains must be resolved. It is checked only in
+// simulations without faults and without added latency between zones.
+constexpr Duration kDeadlockMax = Duration::millis(100);
+
+void add(const lock::State& state, uint32_t domain, std::string_view name, DeadlockOracle& waits) {
+  const lock::Answer answer = state.query(lock::Info{lock::DomainId(domain), name}, Stamp());
+  if (const auto* const details = std::get_if<lock::LockDetails>(&answer)) {
+    waits.add({domain, std::string(name)}, *details);
+  }
+}
+
+// Returns the holders and waiters of all contended locks in a lock domain, read from one replica's
+// state.
+DeadlockOracle waits_in(const lock::State& state, uint32_t domain) {
+  DeadlockOracle waits;
+  const lock::Answer answer = state.query(lock::List{.domain = lock::DomainId(domain)}, Stamp());
+  for (const lock::LockSummary& summary : std::get<lock::LockPage>(answer).locks) {
+    if (summary.waiters != 0) {
+      add(state, domain, summary.name, waits);
+    }
+  }
+  return waits;
+}
+
+lock::Usage usage_of(const lock::State* state) {
+  if (state == nullptr) {
+    return lock::Usage();
+  }
+  return std::get<lock::Usage>(state->query(lock::Stats{}, Stamp()));
+}
+
+}  // namespace
+
+GroupId LockWorkload::group_of(uint32_t domain) const {
+  for (const NodeId id : cluster_.ids()) {
+    if (cluster_.running(id)) {
+      return cluster_.frontend<LockFrontend>(id)->api().group_of(lock::DomainId(domain));
+    }
+  }
+  return GroupId(1);
+}
+
+const lock::State* LockWorkload::state_of(GroupId group) {
+  return state::typed<lock::State>(newest(group, state::ServiceId::kLock).machine);
+}
+
+// Records which owners are deadlocked. A deadlock can only arise when an owner begins to wait, so
+// the graph is computed only after the number of queued waits has changed.
+void LockWorkload::after_event(NodeId id) {
+  const node::Node* const node = clients_.empty() ? nullptr : cluster_.node(id);
+  if (node == nullptr) {
+    return;
+  }
+  uint64_t applied = 0;
+  for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
+    const node::Group* const group = node->group(GroupId(number));
+    if (group != nullptr) {
+      applied += group->applied().value();
+    }
+  }
+  if (std::exchange(applied_[id], applied) == applied) {
+    return;
+  }
+  uint64_t queued = 0;
+  for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
+    queued += usage_of(state_of(GroupId(number))).queued;
+  }
+  if (std::exchange(queued_, queued) != queued) {
+    DeadlockOracle all;
+    for (const DeadlockOracle& waits : waits_by_domain()) {
+      all.join(waits);
+    }
+    ever_stuck_.merge(all.stuck());
+  }
+}
+
+std::vector<DeadlockOracle> LockWorkload::waits_by_domain() {
+  std::vector<DeadlockOracle> found;
+  for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
+    const lock::State* const state = state_of(GroupId(number));
+    for (uint32_t domain = 0; domain < cluster_.plan().lock_domains; ++domain) {
+      if (usage_of(state).waits != 0) {
+        found.push_back(waits_in(*state, domain));
+      }
+    }
+  }
+  return found;
+}
+
+void LockWorkload::check_waits() {
+  if (!fenced_.first_violation().empty()) {
+    complain(fenced_.first_violation());
+  }
+  DeadlockOracle all;
+  for (const DeadlockOracle& waits : waits_by_domain()) {
+    check_domain(waits);
+    all.join(waits);
+  }
+  check_cycles(all.in_cycles());
+  world_.after(kWaitCheckInterval, [this] { check_waits(); });
+}
+
+void LockWorkload::check_domain(const DeadlockOracle& waits) {
+  for (const auto& [owner, domain] : waits.all()) {
+    for (Client& client : clients_) {
+      if (client.owner == owner && client.queued == Instant::never() &&
+          client.asked.who.domain.value() == domain && !client.resting) {
+        client.queued = world_.now();
+        world_.count("lock_queued");
+      }
+    }
+  }
+  for (const auto& [owner, domain] : waits.needless()) {
+    complain(owner + " waits for a lock that is available");
+  }
+  for (const std::string& owner : waits.stuck()) {
+    complain("a deadlock within one lock domain involves " + owner + " and others");
+  }
+}
+
+void LockWorkload::check_cycles(const std::set<std::string>& owners) {
+  std::map<std::pair<std::string, uint64_t>, Instant> since;
+  for (const std::string& owner : owners) {
+    const auto client = std::find_if(clients_.begin(), clients_.end(),
+                                     [&](const Client& one) { return one.owner == owner; });
+    const std::pair key(owner, client == clients_.end() ? 0 : client->step);
+    const auto found = stuck_since_.find(key);
+    since[key] = found == stuck_since_.end() ? world_.now() : found->second;
+    if (cluster_.plan().faults.empty() && cluster_.plan().distances.empty() &&
+        world_.now() - since[key] > kDeadlockMax) {
+      complain("a deadlock involving " + owner + " was not resolved in time");
+    }
+  }
+  stuck_since_ = std::move(since);
+}
+
+void LockWorkload::judge_deadlock(const Client& client, const Status& status,
+                                  const state::AnswerOrigin& origin) {
+  const bool waited = client.queued != Instant::never();
+  world_.count(waited ? "lock_deadlock_between_domains" : "lock_deadlock_in_domain");
+  if (ever_stuck_.contains(client.owner)) {
+    return;  // the deadlock was real, even if this client was never seen queued
+  }
+  if (waited) {
+    complain(client.owner + " got a false deadlock error: " + status.message());
+  } else {
+    check_refused(client, status, origin);
+  }
+}
+
+// Called when an acquire was rejected immediately with a deadlock error. Verifies that waiting
+// would really have caused a deadlock. The rejection did not change the lock state, so the check
+// can use the current state, provided that no later log entry has been applied.
+void LockWorkload::check_refused(const Client& client, const Status& status,
+                                 const state::AnswerOrigin& origin) {
+  const GroupId group = group_of(client.asked.who.domain.value());
+  const state::LocalRead here = newest(group, state::ServiceId::kLock);
+  const auto* const state = state::typed<lock::State>(here.machine);
+  if (state == nullptr || here.origin.index != origin.index) {
+    return;
+  }
+  world_.count("lock_refusal_judged");
+  const uint32_t domain = client.asked.who.domain.value();
+  DeadlockOracle waits = waits_in(*state, domain);
+  for (const std::string& name : client.names) {
+    add(*state, domain, name, waits);
+  }
+  waits.ask(client.asked, client.is_upgrade);
+  if (!waits.stuck().contains(client.owner)) {
+    complain(client.owner +
+             " got a deadlock error for a wait that would not deadlock: " + status.message());
+  }
+}
+
+}  // namespace quorate::sim

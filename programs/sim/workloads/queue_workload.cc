@@ -1,0 +1,346 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/workloads/queue_workload.h"
+
+#include <algorithm>
+
+namespace quorate::sim {
+namespace {
+
+namespace queue = service::queue;
+
+// The names of the three queues. "patient" redelivers messages without limit, "strict" dead-letters
+// them after a few deliveries, and "spread" is partitioned.
+constexpr std::string_view kNames[] = {"patient", "strict", "spread"};
+constexpr size_t kStrict = 1;
+constexpr size_t kSpread = 2;
+constexpr uint64_t kPartitions = 2;
+constexpr uint64_t kDeliveriesMax = 3;
+constexpr uint64_t kQueueKeys = 3;
+constexpr std::string_view kLock = "leader";
+// A client repeats a request after this time, which is longer than any request should take.
+constexpr Duration kQueueTimeout = Duration::seconds(2);
+
+// Returns the body of a message. Most bodies are too long to be stored inline, in order to exercise
+// the spill files, in which a node keeps message bodies on disk.
+std::string body_of(uint64_t number) {
+  return std::to_string(number) + std::string(1 + number * 37 % 900, ' ');
+}
+
+}  // namespace
+
+QueueWorkload::QueueWorkload(Cluster& cluster)
+    : Workload(cluster, cluster.plan().queue_clients),
+      clients_(cluster.plan().queue_clients),
+      fences_(std::size(kNames)) {}
+
+void QueueWorkload::start() {
+  for (uint32_t client = 0; client < clients_; ++client) {
+    if (client % 2 == 0) {
+      produce(client);
+    } else {
+      consume(client);
+    }
+  }
+  if (clients_ != 0) {
+    redrive();
+  }
+}
+
+// ---- producers ----------------------------------------------------------------------------------
+
+void QueueWorkload::produce(uint32_t client) {
+  if (stopped_) {
+    return;
+  }
+  Message message{.number = ++last_number_, .queue = prng_.below(std::size(kNames))};
+  if (message.queue == kSpread && !has_partitions_) {
+    message.queue = 0;
+  }
+  if (prng_.bernoulli(2, 3)) {
+    message.key = "k" + std::to_string(prng_.below(kQueueKeys));
+  } else {
+    message.key = "";
+  }
+  messages_.emplace(message.number, message);
+  unacknowledged_.insert(message.number);
+  send(message.number, cluster_.any_entry_node(prng_));
+  world_.after(pause(), [this, client] { produce(client); });
+}
+
+// Repeats the request until the message is known to be accepted, however long that takes.
+void QueueWorkload::send(uint64_t number, NodeId node) {
+  Message& message = messages_.at(number);
+  if (message.is_taken) {
+    return;
+  }
+  world_.after(kQueueTimeout, [this, number, node] { send(number, node); });
+  QueueFrontend* const via = any_frontend<QueueFrontend>(node);
+  if (via == nullptr) {
+    return;
+  }
+  const std::string text = std::to_string(number);
+  const std::string body = body_of(number);
+  queue::Produce::Message sent{.body = body, .key = message.key, .dedup = text};
+  sent.priority = prng_.below(3);
+  if (prng_.bernoulli(1, 5)) {
+    sent.delay = Duration::millis(prng_.between(1, 400));
+  } else {
+    sent.delay = Duration();
+  }
+  via->api().call(
+      queue::Produce{kNames[message.queue], {sent}}, {.timeout = Duration::seconds(1)},
+      [this, number](const Result<queue::ProduceResult>& produced, const state::AnswerOrigin&) {
+        if (!produced.ok()) {
+          return;
+        }
+        Message& taken = messages_.at(number);
+        taken.is_taken = true;
+        if (taken.id.none()) {
+          taken.id = produced->messages.front().id;
+        }
+        world_.count(produced->messages.front().is_new ? "queue_taken" : "queue_known");
+      });
+}
+
+// ---- consumers ----------------------------------------------------------------------------------
+
+void QueueWorkload::consume(uint32_t client) {
+  NodeId node;
+  QueueFrontend* const via = any_frontend<QueueFrontend>(node);
+  if (via == nullptr) {
+    world_.after(Duration::millis(50), [this, client] { consume(client); });
+    return;
+  }
+  const size_t at = prng_.below(std::size(kNames));
+  // Consumers use no fencing tokens in the final phase, because rejections would only delay
+  // draining the queues.
+  const bool is_fenced = !stopped_ && at != kSpread && prng_.bernoulli(1, 4);
+  const Token token = is_fenced ? ++last_token_ : Token();
+  verb::Fence fence;
+  if (!token.none()) {
+    fence = {{}, kLock, token};
+  }
+  const auto heard = std::make_shared<bool>(false);
+  const queue::Consume command{.queue = kNames[at],
+                               .limit = 1 + prng_.below(4),
+                               .lease = Duration::millis(prng_.between(200, 1'500))};
+  const uint64_t wait = via->api().call(
+      command,
+      {.timeout = Duration::seconds(1),
+       .fence = fence,
+       .until = world_.now() + Duration::millis(prng_.between(0, stopped_ ? 50 : 1'000))},
+      [=, this](const Result<queue::ConsumeResult>& delivered, const state::AnswerOrigin& origin) {
+        if (!std::exchange(*heard, true)) {
+          on_consumed(client, at, token, delivered, origin);
+        }
+      });
+  // One consumer in ten disconnects early. The others give up after a timeout, because the node may
+  // have crashed.
+  const bool leaves = prng_.bernoulli(1, 10);
+  world_.after(leaves ? Duration::millis(prng_.between(1, 300)) : kQueueTimeout * 2,
+               [=, this, life = cluster_.life(node)] {
+                 if (std::exchange(*heard, true)) {
+                   return;
+                 }
+                 if (cluster_.running(node) && cluster_.life(node) == life) {
+                   cluster_.frontend<QueueFrontend>(node)->api().give_up(wait);
+                 }
+                 world_.count("queue_left");
+                 consume(client);
+               });
+}
+
+void QueueWorkload::on_consumed(uint32_t client, size_t at, Token token,
+                                const Result<queue::ConsumeResult>& delivered,
+                                const state::AnswerOrigin& origin) {
+  if (delivered.ok() && !delivered->messages.empty()) {
+    if (!token.none()) {
+      fences_[at].used[origin.index] = std::max(fences_[at].used[origin.index], token);
+    }
+    for (const queue::MessageView& view : delivered->messages) {
+      const auto found = messages_.find(std::stoull(std::string(view.body)));
+      if (found == messages_.end() || found->second.queue != at ||
+          view.body != body_of(found->first)) {
+        complain("a queue delivered a message that was not sent to it: " + std::string(view.body));
+        return;
+      }
+      check_delivery(found->second, view, origin.index);
+      const LeasedMessage taken{found->first, delivered->receipt_of(view), token};
+      world_.after(Duration::millis(prng_.between(0, stopped_ ? 50 : 800)),
+                   [this, taken] { ack_or_nack(taken); });
+    }
+  }
+  world_.after(pause(), [this, client] { consume(client); });
+}
+
+void QueueWorkload::check_delivery(Message& message, const queue::MessageView& view, Index at) {
+  world_.count(view.deliveries > 1 ? "queue_redelivered" : "queue_delivered");
+  const std::string name = "message " + std::to_string(message.number);
+  if (message.done != Index() && message.done < at) {
+    complain(name + " was delivered after it was acknowledged");
+  }
+  // A message must keep its id. The exception is the queue named "strict", which dead-letters
+  // messages: redriving such a message gives it a new id.
+  if (message.queue != kStrict && !message.id.none() && message.id != view.id) {
+    complain(name + " was enqueued twice");
+  }
+  message.id = view.id;
+  if (view.delivery > message.last) {
+    message.last = view.delivery;
+    message.last_at = at;
+  }
+  if (message.done != Index() && view.delivery > message.done_by && at < message.done) {
+    complain(name + " was acknowledged with a stale receipt");
+  }
+  check_order(message);
+}
+
+// Checks that no earlier message with the same key is still pending. A message for which an Ack was
+// sent counts as done, because the Ack may have succeeded without a response.
+void QueueWorkload::check_order(const Message& message) {
+  if (message.key.empty() || message.queue == kStrict) {
+    return;
+  }
+  for (const uint64_t number : unacknowledged_) {
+    const Message& other = messages_.at(number);
+    if (other.queue == message.queue && other.key == message.key && !other.id.none() &&
+        other.id < message.id) {
+      complain("message " + std::to_string(message.number) + " overtook message " +
+               std::to_string(number) + " with the same key");
+    }
+  }
+}
+
+void QueueWorkload::ack_or_nack(const LeasedMessage& taken) {
+  const uint64_t choice = stopped_ ? 9 : prng_.below(10);
+  NodeId node;
+  QueueFrontend* const via = any_frontend<QueueFrontend>(node);
+  if (choice == 0 || via == nullptr) {
+    world_.count("queue_forsaken");
+    return;
+  }
+  if (choice > 2) {
+    acknowledge(taken);
+    return;
+  }
+  const std::string_view name = kNames[messages_.at(taken.message).queue];
+  const auto undelivered = [](const Result<queue::SettleResult>&, const state::AnswerOrigin&) {};
+  if (choice == 1) {
+    Duration delay;
+    if (prng_.bernoulli(1, 2)) {
+      delay = Duration::millis(100);
+    }
+    via->api().call(queue::Nack{name, {taken.receipt}, delay, false}, {}, undelivered);
+  } else {
+    via->api().call(queue::Extend{name, {taken.receipt}, Duration::seconds(1)}, {}, undelivered);
+    world_.after(Duration::millis(500), [this, taken] { ack_or_nack(taken); });
+  }
+}
+
+void QueueWorkload::acknowledge(const LeasedMessage& taken) {
+  NodeId node;
+  QueueFrontend* const via = any_frontend<QueueFrontend>(node);
+  if (via == nullptr) {
+    return;
+  }
+  Message& message = messages_.at(taken.message);
+  unacknowledged_.erase(message.number);
+  verb::Fence fence;
+  if (!taken.token.none()) {
+    fence = {{}, kLock, taken.token};
+  }
+  via->api().call(
+      queue::Ack{kNames[message.queue], {taken.receipt}},
+      {.timeout = Duration::seconds(1), .fence = fence},
+      [this, taken](const Result<queue::SettleResult>& settled, const state::AnswerOrigin& origin) {
+        if (settled.ok()) {
+          on_acknowledged(taken, origin.index);
+        } else {
+          world_.count("queue_ack_" + std::string(row_of(settled.status().code()).name));
+        }
+      });
+}
+
+void QueueWorkload::on_acknowledged(const LeasedMessage& taken, Index at) {
+  world_.count("queue_acknowledged");
+  Message& message = messages_.at(taken.message);
+  const std::string name = "message " + std::to_string(message.number);
+  if (message.done != Index()) {
+    complain(name + " was acknowledged twice");
+  }
+  if (message.last > taken.receipt.delivery && message.last_at < at) {
+    complain(name + " was acknowledged with a stale receipt");
+  }
+  const std::map<Index, Token>& used = fences_[message.queue].used;
+  for (auto each = used.begin(); each != used.end() && each->first < at; ++each) {
+    if (!taken.token.none() && each->second > taken.token) {
+      complain(name + " was acknowledged with a stale fencing token");
+    }
+  }
+  message.done = at;
+  message.done_by = taken.receipt.delivery;
+}
+
+// ---- operators ----------------------------------------------------------------------------------
+
+void QueueWorkload::redrive() {
+  world_.after(Duration::seconds(1), [this] { redrive(); });
+  NodeId node;
+  if (QueueFrontend* const via = any_frontend<QueueFrontend>(node)) {
+    const auto undelivered = [](const Result<queue::ConfigureResult>&, const state::AnswerOrigin&) {
+    };
+    via->api().call(queue::Configure{.queue = kNames[kStrict], .deliveries_max = kDeliveriesMax},
+                    {}, undelivered);
+    via->api().call(queue::Configure{.queue = kNames[0], .deliveries_max = 0}, {}, undelivered);
+    via->api().call(
+        queue::Configure{.queue = kNames[kSpread], .deliveries_max = 0, .partitions = kPartitions},
+        {}, [this](const Result<queue::ConfigureResult>& done, const state::AnswerOrigin&) {
+          has_partitions_ = has_partitions_ || done.ok();
+          world_.count(done.ok() ? "queue_spread" : "queue_not_spread");
+        });
+    via->api().call(queue::Redrive{kNames[kStrict], {}}, {},
+                    [this](const Result<queue::MoveResult>& moved, const state::AnswerOrigin&) {
+                      if (moved.ok() && moved->count != 0) {
+                        world_.count("queue_redriven");
+                      }
+                    });
+  }
+}
+
+uint64_t QueueWorkload::left_in(std::string_view name) {
+  uint64_t left = 0;
+  for (uint32_t group = 1; group <= cluster_.plan().groups; ++group) {
+    const state::LocalRead here = newest(GroupId(group), state::ServiceId::kQueue);
+    if (const auto* const state = state::typed<queue::State>(here.machine)) {
+      const queue::Answer answer = state->query(queue::Info{name}, here.now);
+      if (const auto* const details = std::get_if<queue::QueueDetails>(&answer)) {
+        const queue::Counts& counts = details->counts;
+        left += counts.waiting + counts.delayed + counts.in_flight + counts.dead;
+      }
+    }
+  }
+  return left;
+}
+
+// Returns "" if the queues are empty and an Ack was sent for every message. A message that
+// disappeared without an Ack is reported as lost.
+std::string QueueWorkload::unfinished() {
+  for (const auto& [number, message] : messages_) {
+    if (!message.is_taken) {
+      return "message " + std::to_string(number) + " was never accepted by its queue";
+    }
+  }
+  for (const std::string_view name : kNames) {
+    if (const uint64_t left = left_in(name); left != 0) {
+      return std::string(name) + " still has " + std::to_string(left) + " messages";
+    }
+  }
+  for (const auto& [number, message] : messages_) {
+    if (unacknowledged_.contains(number)) {
+      return "message " + std::to_string(number) + " was accepted and then lost";
+    }
+  }
+  return "";
+}
+
+}  // namespace quorate::sim

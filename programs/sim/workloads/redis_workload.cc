@@ -1,0 +1,352 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/workloads/redis_workload.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "kv/api.h"
+#include "redis/command.h"
+
+namespace quorate::sim {
+namespace {
+
+enum class CollectionType : uint8_t { kList, kHash, kSet };
+constexpr uint32_t kShapes = 3;
+constexpr uint32_t kNumberKeys = 2 * kShapes;
+constexpr int64_t kListStep = 100;
+constexpr int64_t kSetMembers = 140;  // too many for the compact encoding of small sets
+constexpr int64_t kPipelineCommandsMax = 48;
+constexpr Duration kAuditEvery = Duration::seconds(1);
+
+// A script that increments the field n, and exposes two kinds of bugs. To expose reads of partial
+// results, it sets n to -1 while it runs. To expose diverging replicas, it pops a random member of
+// a set. If a replica popped a different member, a later run on that replica finds the original
+// member still in the set, and returns -2.
+constexpr char kAddingScript[] = R"(
+  local sum = (redis.call('HGET', KEYS[1], 'n') or 0) + 1
+  redis.call('HSET', KEYS[1], 'n', -1)
+  local drawn, pool = redis.call('HGET', KEYS[1], 'drawn'), KEYS[1] .. ':pool'
+  if drawn and redis.call('SISMEMBER', pool, drawn) == 1 then return -2 end
+  redis.call('SADD', pool, 'a', 'b', 'c', 'd')
+  for i = 1, 100 do redis.call('HEXISTS', KEYS[1], i) end
+  redis.call('HSET', KEYS[1], 'n', sum, 'drawn', redis.call('SPOP', pool))
+  redis.call('PEXPIRE', KEYS[1], 86400000 + math.random(1000))
+  return sum)";
+constexpr char kReadingScript[] = "return redis.call('HGET', KEYS[1], 'n')";
+
+CollectionType shape_of(uint32_t key) { return static_cast<CollectionType>(key % kShapes); }
+
+// A command of a pipeline, and the text of the reply that it must get; "" stands for a null reply.
+struct ExpectedReply {
+  RedisConnection::Words command;
+  std::string reply;
+};
+
+// Returns a random command and its expected reply. The commands take different paths through the
+// server: the session answers ECHO itself, GET can be a local read, SET and INCR are logged as
+// Redis commands, and KV.MPUT uses the typed API.
+ExpectedReply next_in_pipeline(Prng& prng, const std::string& key, int64_t& value) {
+  switch (prng.below(16)) {
+    case 0: return {{"ECHO", key}, key};
+    case 1:
+    case 2: return {{"SET", key, std::to_string(value += 100)}, "OK"};
+    case 3:
+    case 4: return {{"KV.MPUT", "1", key, std::to_string(value += 100)}, "1"};
+    default: break;
+  }
+  if (prng.bernoulli(1, 2)) {
+    return {{"INCR", key}, std::to_string(++value)};
+  }
+  return {{"GET", key}, value == 0 ? "" : std::to_string(value)};
+}
+
+}  // namespace
+
+RedisWorkload::RedisWorkload(Cluster& cluster)
+    : Workload(cluster, cluster.plan().redis_clients),
+      clients_(cluster.plan().redis_clients),
+      histories_(kNumberKeys) {
+  for (uint32_t key = 0; key < kNumberKeys; ++key) {
+    names_.push_back(key_in(cluster.plan(), group_of(key), "number" + std::to_string(key)));
+  }
+}
+
+void RedisWorkload::start() {
+  for (uint32_t i = 0; i < clients_.size(); ++i) {
+    clients_[i].number = i + 1;
+    rest(clients_[i]);
+  }
+  if (!clients_.empty()) {
+    audit();
+  }
+}
+
+void RedisWorkload::rest(Client& client) {
+  ++resting_;
+  world_.after(pause(), [this, &client] {
+    if (!stopped_) {
+      --resting_;
+      begin(client);
+    }
+  });
+}
+
+void RedisWorkload::begin(Client& client) {
+  const uint64_t choice = prng_.below(100);
+  if (choice < 2) {
+    return exceed_rights(client);
+  }
+  const bool stays =
+      client.connection != nullptr && client.connection->is_open() && prng_.bernoulli(7, 8);
+  if (!stays && !connect(client)) {
+    return rest(client);
+  }
+  if (prng_.bernoulli(1, 100)) {
+    client.connection->reset_after(world_.between(Duration(), Duration::millis(3)));
+  } else if (prng_.bernoulli(1, 20)) {
+    client.connection->stall(pause());
+  }
+  if (choice < 10) {
+    send_pipeline(client);
+  } else {
+    operate(client, static_cast<uint32_t>(prng_.below(kNumberKeys)));
+  }
+}
+
+bool RedisWorkload::connect(Client& client, std::string_view user) {
+  if (client.connection != nullptr) {
+    client.connection->close_when_idle();
+  }
+  client.connection = RedisConnection::open(cluster_, cluster_.any_entry_node(prng_), prng_,
+                                            {.user = user, .is_resp3 = client.number % 2 == 0});
+  return client.connection != nullptr;
+}
+
+GroupId RedisWorkload::group_of(uint32_t key) const {
+  return GroupId(1 + key % static_cast<uint32_t>(cluster_.plan().groups));
+}
+
+// ---- operations on one key ----------------------------------------------------------------------
+
+void RedisWorkload::operate(Client& client, uint32_t key) {
+  Operation operation;
+  operation.client = client.number;
+  operation.start = world_.now();
+  std::vector<Words> commands = {reading(key)};
+  if (!prng_.bernoulli(cluster_.plan().reads_percent, 100)) {
+    commands = change(key, operation);
+  } else if (shape_of(key) == CollectionType::kHash && prng_.bernoulli(2, 3)) {
+    commands = {{"EVAL_RO", kReadingScript, "1", names_[key]}};
+  }
+  const Words once = commands.back().front() == "ONCE" ? commands.back() : Words();
+  client.connection->send_all(
+      commands, [this, &client, key, operation, once](const RedisReply* reply) {
+        const Status status = status_of(reply);
+        const bool may_fail = !once.empty() && row_of(status.code()).retry != RetrySafety::kNo;
+        if (reply != nullptr && !status.ok() && !may_fail) {
+          return complain("a command on " + names_[key] + " got an error: " + reply->text);
+        }
+        record(key, operation, reply);
+        if (status.ok() && !once.empty()) {
+          repeat(client, once, reply->text);
+        } else {
+          rest(client);
+        }
+      });
+}
+
+std::vector<RedisWorkload::Words> RedisWorkload::change(uint32_t key, Operation& operation) {
+  const std::string& name = names_[key];
+  operation.kind = OpKind::kAdd;
+  operation.argument = 1;
+  if (shape_of(key) == CollectionType::kHash) {
+    if (prng_.bernoulli(1, 3)) {
+      return {{"HINCRBY", name, "n", "1"}};
+    }
+    if (prng_.bernoulli(1, 5)) {
+      return {{"ONCE", "script" + std::to_string(++numbers_), "EVAL", kAddingScript, "1", name}};
+    }
+    return {{"EVAL", kAddingScript, "1", name}};
+  }
+  if (shape_of(key) == CollectionType::kSet) {
+    operation.kind = OpKind::kWrite;
+    operation.argument = ++numbers_;
+    Words add = {"SADD", name + ":next"};
+    for (int64_t member = 0; member < kSetMembers; ++member) {
+      add.push_back(std::to_string(operation.argument) + ":" + std::to_string(member));
+    }
+    return {{"MULTI"}, add, {"RENAME", name + ":next", name}, {"EXEC"}};
+  }
+  if (prng_.bernoulli(1, 4)) {
+    operation.kind = OpKind::kDelete;
+    return {{"DEL", name}};
+  }
+  Words push = {"RPUSH", name};
+  push.resize(push.size() + kListStep, "x");
+  return {push};
+}
+
+RedisWorkload::Words RedisWorkload::reading(uint32_t key) const {
+  const std::string& name = names_[key];
+  const Words reads[kShapes] = {{"LLEN", name}, {"HGET", name, "n"}, {"SMEMBERS", name}};
+  return reads[key % kShapes];
+}
+
+void RedisWorkload::repeat(Client& client, const Words& command, const std::string& first_reply) {
+  if (!connect(client)) {
+    return rest(client);
+  }
+  client.connection->send(command, [this, &client, first_reply](const RedisReply* again) {
+    if (again != nullptr && row_of(status_of(again).code()).retry == RetrySafety::kNo) {
+      world_.count("redis_repeated_by_key");
+      if (again->text != first_reply) {
+        complain("a script replied " + first_reply + ", and then " + again->text + " to ONCE");
+      }
+    }
+    rest(client);
+  });
+}
+
+void RedisWorkload::record(uint32_t key, Operation operation, const RedisReply* reply) {
+  const Status status = status_of(reply);
+  operation.end = world_.now();
+  operation.unknown = status.code() == Code::kUnknownOutcome;
+  if (status.ok() && operation.kind == OpKind::kDelete) {
+    operation.ok = reply->number == 1;
+  } else if (status.ok() && operation.kind != OpKind::kWrite) {
+    operation.result = value_in(key, *reply);
+  }
+  if (status.ok() || (operation.unknown && operation.kind != OpKind::kRead)) {
+    world_.count(status.ok() ? "redis_run" : "redis_unknown");
+    histories_[key].push_back(operation);
+  }
+}
+
+int64_t RedisWorkload::value_in(uint32_t key, const RedisReply& reply) {
+  if (reply.kind == '_' || reply.text == "0") {
+    return kAbsent;
+  }
+  int64_t value = leading_number(reply.text);
+  if (shape_of(key) == CollectionType::kList) {
+    value = value % kListStep == 0 ? value / kListStep : -1;
+  } else if (shape_of(key) == CollectionType::kSet) {
+    if (reply.elements.size() == kSetMembers) {
+      value = leading_number(reply.elements[0].text);
+    } else {
+      value = -1;
+    }
+    for (const RedisReply& member : reply.elements) {
+      if (leading_number(member.text) != value) {
+        value = -1;
+      }
+    }
+  }
+  if (value < 0) {
+    complain(names_[key] + " was read in an intermediate state: " + reply.text);
+  }
+  return value;
+}
+
+// Reads a key while a long-running command has yielded to the event loop, to check that the
+// command's partial changes are not visible. Such a pause lasts only microseconds, so random reads
+// would rarely fall into it.
+void RedisWorkload::after_event(NodeId id) {
+  if (clients_.empty()) {
+    return;
+  }
+  const auto key = static_cast<uint32_t>(prng_.below(kNumberKeys));
+  node::Node& node = *cluster_.node(id);
+  const node::Group* const group = node.group(group_of(key));
+  if (group == nullptr || !group->state().is_occupied() || cluster_.is_paused(id)) {
+    return;
+  }
+  world_.count("redis_read_in_pause");
+  const Words words = reading(key);
+  std::string command;
+  redis::append_command(std::vector<std::string_view>(words.begin(), words.end()), command);
+  std::string body;
+  kv::encode(kv::Query(kv::RedisBatch{.commands = command}), body);
+  node.query(
+      {group_of(key), state::ServiceId::kKv, {state::Consistency::kEventual, {}}, body},
+      [this, key](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
+        const Result<kv::BatchResult> ran = kv::result_of<kv::BatchResult>(status, answer);
+        std::string_view bytes = ran.ok() ? ran->replies : "";
+        if (const std::optional<RedisReply> reply = parse_reply(bytes)) {
+          (void)value_in(key, *reply);
+        }
+      });
+}
+
+// Periodically checks the internal invariants of each leader's state machine. A leader runs a
+// script to record its writes for the log, and then rolls it back. This check detects a rollback
+// that restores the records but not the data derived from them, such as the expiry index.
+void RedisWorkload::audit() {
+  for (uint32_t number = 1; number <= cluster_.plan().groups; ++number) {
+    if (const NodeId leader = cluster_.leader_of(GroupId(number)); !leader.none()) {
+      cluster_.node(leader)->group(GroupId(number))->machine().check_invariants();
+    }
+  }
+  if (!stopped_) {
+    world_.after(kAuditEvery, [this] { audit(); });
+  }
+}
+
+std::string RedisWorkload::check() {
+  for (uint32_t key = 0; key < kNumberKeys; ++key) {
+    const Verdict verdict = check_linearizable(histories_[key]);
+    if (verdict.kind != Verdict::Kind::kLinearizable) {
+      return names_[key] + ": " + verdict.explanation;
+    }
+  }
+  return "";
+}
+
+// ---- pipelines and rights -----------------------------------------------------------------------
+
+// No other client uses the keys of a pipeline, so each reply is known in advance.
+void RedisWorkload::send_pipeline(Client& client) {
+  const std::string name = "pipeline" + std::to_string(++numbers_);
+  const std::string keys[] = {key_in(cluster_.plan(), group_of(0), name + "a"),
+                              key_in(cluster_.plan(), group_of(1), name + "b")};
+  int64_t values[] = {0, 0};
+  RedisConnection& connection = *client.connection;
+  for (int64_t left = prng_.between(2, kPipelineCommandsMax); left > 0; --left) {
+    const uint64_t which = prng_.below(std::size(keys));
+    const ExpectedReply next = next_in_pipeline(prng_, keys[which], values[which]);
+    connection.send(next.command, [this, &connection, next](const RedisReply* reply) {
+      if (reply == nullptr || reply->text == next.reply) {
+        return;
+      }
+      if (next.command[0] == "KV.MPUT" &&
+          row_of(status_of(reply).code()).retry != RetrySafety::kNo) {
+        return connection.reset();  // the later replies cannot be predicted
+      }
+      complain("in a pipeline, " + next.command[0] + " replied '" + reply->text + "' instead of '" +
+               next.reply + "'");
+    });
+  }
+  connection.send_all({{"DEL", keys[0]}, {"DEL", keys[1]}},
+                      [this, &client](const RedisReply* reply) {
+                        world_.count("redis_pipeline", reply == nullptr ? 0 : 1);
+                        rest(client);
+                      });
+}
+
+// Checks that a script cannot read a key to which its user has no rights. The hash tag puts the
+// forbidden key into the same slot as the declared key, so that only access control can reject it.
+void RedisWorkload::exceed_rights(Client& client) {
+  if (!connect(client, kGuest)) {
+    return rest(client);
+  }
+  const Words script = {"EVAL", "return redis.pcall('GET', '{' .. KEYS[1] .. '}secret')", "1",
+                        std::string(kGuest)};
+  client.connection->send(script, [this, &client](const RedisReply* reply) {
+    if (status_of(reply).ok()) {
+      complain("a script read a key that its user is not permitted to access");
+    }
+    client.connection->reset();
+    rest(client);
+  });
+}
+
+}  // namespace quorate::sim

@@ -1,0 +1,552 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/workloads/register_workload.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "kv/api.h"
+#include "programs/sim/world/register_machine.h"
+#include "service/cache/kv_rule.h"
+#include "state/slots.h"
+
+namespace quorate::sim {
+namespace {
+
+// The client's timeout, in thousandths of the node's timeout (SimulationPlan::attempt). It is
+// longer, so that the node normally times out first.
+constexpr int64_t kTimeoutPerMille = 1250;
+constexpr Duration kGiveUpAfter = Duration::seconds(8);
+constexpr Duration kBounds[] = {Duration::millis(50), Duration::millis(300), Duration::seconds(2)};
+// The tolerance for clock error when checking the staleness of a bounded read, in thousandths of
+// the bound.
+constexpr int64_t kBoundSlackPerMille = 100;
+
+bool is_counter(uint32_t key) { return key % 2 == 1; }
+
+int64_t register_value(const RedisReply& reply) {
+  if (reply.kind == '_') {
+    return kAbsent;
+  }
+  return leading_number(reply.text);
+}
+
+RedisConnection::Words read_prefix(const state::ReadMode& mode) {
+  switch (mode.consistency) {
+    case state::Consistency::kLinearizable: break;
+    case state::Consistency::kFollower: return {"READ", "FOLLOWER"};
+    case state::Consistency::kBounded:
+      return {"READ", "BOUNDED", std::to_string(mode.bound.millis())};
+    case state::Consistency::kEventual: return {"READ", "EVENTUAL"};
+  }
+  return {};
+}
+
+}  // namespace
+
+RegisterWorkload::RegisterWorkload(Cluster& cluster)
+    : Workload(cluster, cluster.plan().clients),
+      clients_(cluster.plan().clients),
+      histories_(cluster.plan().keys) {
+  for (uint32_t i = 0; i < clients_.size(); ++i) {
+    clients_[i].number = i + 1;
+  }
+  for (uint32_t key = 0; key < histories_.size(); ++key) {
+    names_.push_back(key_in(cluster.plan(), group_of(key), "register" + std::to_string(key)));
+  }
+}
+
+// Returns true if the register is stored as a Redis key, and false if it is stored in the test
+// state machine RegisterMachine. A simulated rolling upgrade needs a command that the older release
+// lacks, and uses RegisterMachine's "add" for that. So in such a simulation, all counters are
+// stored in RegisterMachine.
+bool RegisterWorkload::is_in_redis(uint32_t key) const {
+  if (!cluster_.has_services()) {
+    return false;
+  }
+  if (cluster_.plan().releases != 0) {
+    return !is_counter(key);
+  }
+  return key % 8 < 6;
+}
+
+// ---- choosing operations ------------------------------------------------------------------------
+
+void RegisterWorkload::start() {
+  for (Client& client : clients_) {
+    rest(client);
+  }
+}
+
+void RegisterWorkload::rest(Client& client) {
+  Duration rest = pause() * client.pauses;
+  // All clients pause together at the beginning of each period, so that groups become idle and stop
+  // their heartbeats.
+  const Duration period = Duration::seconds(8);
+  const int64_t into = (world_.now() - Instant()).nanos() % period.nanos();
+  const int64_t idle = period.nanos() / 100 * static_cast<int64_t>(cluster_.plan().idle_percent);
+  if (into < idle) {
+    rest = rest + Duration::nanos(idle - into);
+  }
+  world_.after(rest, [this, &client] { begin(client); });
+}
+
+// Starts one request, or a short pipeline of requests. The client then pauses in proportion to the
+// number of requests, so that the average load stays the same.
+void RegisterWorkload::begin(Client& client) {
+  if (stopped_) {
+    return;
+  }
+  if (prng_.bernoulli(1, 8)) {
+    client.node = NodeId();
+  }
+  client.pauses = prng_.bernoulli(1, 8) ? prng_.between(2, 4) : 1;
+  for (int64_t count = 0; count < client.pauses; ++count) {
+    Request& request = add_request(client, static_cast<uint32_t>(prng_.below(histories_.size())));
+    request.is_awaited = true;
+    request.give_up = world_.now() + kGiveUpAfter;
+    ++client.awaited;
+    if (prng_.bernoulli(cluster_.plan().reads_percent, 100)) {
+      choose_read(request);
+    } else {
+      choose_write(request, client.pauses == 1);
+    }
+    attempt(request);
+  }
+}
+
+RegisterWorkload::Request& RegisterWorkload::add_request(Client& client, uint32_t key) {
+  Request& request = requests_[++operations_];
+  request.id = operations_;
+  request.client = &client;
+  request.key = key;
+  request.op.client = client.number;
+  request.op.start = world_.now();
+  return request;
+}
+
+void RegisterWorkload::choose_read(Request& request) {
+  if (is_in_redis(request.key) && prng_.bernoulli(cluster_.plan().cached_percent, 100)) {
+    request.is_cached = true;
+    return;
+  }
+  const uint64_t draw = prng_.below(10);
+  if (draw < 5) {
+    request.mode.consistency = state::Consistency::kLinearizable;
+  } else if (draw < 8) {
+    request.mode.consistency = state::Consistency::kFollower;
+  } else if (draw < 9) {
+    request.mode.consistency = state::Consistency::kBounded;
+    request.mode.bound = kBounds[prng_.below(std::size(kBounds))];
+  } else {
+    request.mode.consistency = state::Consistency::kEventual;
+  }
+}
+
+// Chooses a random write. A transaction is chosen only if the write is not part of a pipeline
+// (`is_alone`), because the EXEC of one request would cancel the WATCH of another.
+void RegisterWorkload::choose_write(Request& request, bool is_alone) {
+  const uint64_t way = prng_.below(4);
+  if (way == 0) {
+    request.dedup = Dedup::kKey;
+  } else if (way == 1 && is_in_redis(request.key)) {
+    request.is_transaction = is_alone;
+  } else if (way == 1) {
+    request.dedup = Dedup::kNone;
+  }
+  Operation& op = request.op;
+  const uint64_t draw = prng_.below(10);
+  if (draw == 9) {
+    op.kind = OpKind::kDelete;
+    return;
+  }
+  if (is_counter(request.key)) {
+    op.kind = OpKind::kAdd;
+    op.argument = 1;
+    return;
+  }
+  written_to_.push_back(request.key);
+  op.argument = static_cast<int64_t>(written_to_.size());
+  op.kind = draw < 5 ? OpKind::kWrite : OpKind::kCas;
+  // Let a compare-and-swap usually expect the last known value, so that it often succeeds.
+  const std::vector<Operation>& past = histories_[request.key];
+  if (op.kind == OpKind::kCas) {
+    const bool expects_absent =
+        past.empty() || past.back().kind == OpKind::kDelete || prng_.bernoulli(1, 10);
+    if (expects_absent) {
+      op.expected = kAbsent;
+    } else if (past.back().kind == OpKind::kRead) {
+      op.expected = past.back().result;
+    } else {
+      op.expected = past.back().argument;
+    }
+  }
+}
+
+// Returns padding, which makes logs and snapshots realistically large. It depends only on `number`,
+// because a retry must send the same bytes.
+std::string RegisterWorkload::padding_of(uint64_t number) const {
+  return std::string(mix64(number) % (2 * cluster_.plan().value_bytes + 1), 'p');
+}
+
+std::string RegisterWorkload::text_of(int64_t value) const {
+  return std::to_string(value) + ":" + padding_of(static_cast<uint64_t>(value));
+}
+
+// ---- attempts -----------------------------------------------------------------------------------
+
+void RegisterWorkload::attempt(Request& request) {
+  Client& client = *request.client;
+  if (client.node.none()) {
+    client.node = cluster_.any_entry_node(prng_);
+  }
+  if (!cluster_.speaks(client.node)) {
+    return retry(request);
+  }
+  const Attempt attempt{request.id, ++request.attempt, client.node};
+  world_.after(cluster_.plan().attempt * kTimeoutPerMille / 1000, [this, attempt] {
+    if (Request* const late = find(attempt)) {
+      on_timeout(*late);
+    }
+  });
+  if (is_in_redis(request.key) && !request.is_cached) {
+    return send_to_redis(request, attempt);
+  }
+  // Run the call inside the node's simulated process, so that it is delayed if the node is paused,
+  // and dropped if the node dies.
+  world_.after(cluster_.life(client.node), Duration(), [this, attempt] {
+    const Request* const current = find(attempt);
+    if (current != nullptr && current->is_cached) {
+      read_cached(*current, attempt);
+    } else if (current != nullptr) {
+      send_to_node(*current, attempt);
+    }
+  });
+}
+
+RegisterWorkload::Request* RegisterWorkload::find(const Attempt& attempt) {
+  const auto found = requests_.find(attempt.request);
+  const bool counts = found != requests_.end() && found->second.attempt == attempt.number;
+  return counts ? &found->second : nullptr;
+}
+
+void RegisterWorkload::retry(Request& request) {
+  request.client->node = NodeId();
+  const Attempt waiting{request.id, ++request.attempt, NodeId()};
+  world_.after(Duration::nanos(prng_.between(1'000'000, 60'000'000)), [this, waiting] {
+    Request& again = *find(waiting);
+    if (world_.now() >= again.give_up) {
+      end_unknown(again);
+    } else {
+      attempt(again);
+    }
+  });
+}
+
+// Handles a client timeout. A node keeps retrying a Redis command for much longer than the client
+// waits. The client continues on a new connection, but usually keeps the old one open, because a
+// late reply gives the linearizability check more information than an unknown outcome.
+void RegisterWorkload::on_timeout(Request& request) {
+  Client& client = *request.client;
+  if (const std::shared_ptr<RedisConnection> old = std::move(client.connection)) {
+    if (prng_.bernoulli(1, 8)) {
+      old->reset();
+    } else {
+      old->close_when_idle();
+    }
+  }
+  if (is_in_redis(request.key) && request.op.kind != OpKind::kRead &&
+      request.dedup == Dedup::kSlot) {
+    client.node = NodeId();
+    release_client(request);
+  } else {
+    on_failure(request, Status(Code::kUnknownOutcome, "no response"));
+  }
+}
+
+// ---- through the node's Proposer ----------------------------------------------------------------
+
+void RegisterWorkload::send_to_node(const Request& request, const Attempt& attempt) {
+  const auto done = [this, attempt](const Status& status, std::string_view bytes,
+                                    const state::AnswerOrigin& origin) {
+    Request* const current = find(attempt);
+    if (current == nullptr || !cluster_.speaks(attempt.node)) {
+      return;
+    }
+    if (!status.ok()) {
+      return on_failure(*current, status);
+    }
+    const Result<RegisterAnswer> answer = decode_register_answer(bytes);
+    if (!answer.ok()) {
+      return complain("cannot decode the response of a register: " + answer.status().to_string());
+    }
+    check_monotonic(*current, attempt.node, origin);
+    on_result(*current, answer->ok, answer->value);
+  };
+  const Operation& op = request.op;
+  std::string padding;
+  if (op.kind != OpKind::kRead) {
+    padding = padding_of(request.id);
+  }
+  const std::string body =
+      encode(RegisterCommand{op.kind, request.key, op.argument, op.expected, padding});
+  node::Node& node = *cluster_.node(attempt.node);
+  const SimulationPlan& plan = cluster_.plan();
+  if (op.kind == OpKind::kRead) {
+    return node.query({group_of(request.key), kRegisters, request.mode, body, plan.attempt}, done);
+  }
+  state::Command command;
+  command.group = group_of(request.key);
+  command.service = kRegisters;
+  if (request.dedup == Dedup::kSlot) {
+    command.session = state::kOwnSession;
+  } else if (request.dedup == Dedup::kKey) {
+    command.key = state::CommandKey::of(std::to_string(request.id));
+  }
+  command.body = body;
+  command.timeout = plan.attempt;
+  command.level = plan.releases != 0 && op.kind == OpKind::kAdd ? Cluster::kNewerLevel : 0;
+  node.propose(command, done);
+}
+
+void RegisterWorkload::read_cached(const Request& request, const Attempt& attempt) {
+  const auto done = [this, attempt](const Status& status, std::string_view bytes,
+                                    const state::AnswerOrigin&) {
+    Request* const current = find(attempt);
+    if (current == nullptr || !cluster_.speaks(attempt.node)) {
+      return;
+    }
+    const Result<kv::GetResult> found = kv::result_of<kv::GetResult>(status, bytes);
+    if (found.ok()) {
+      on_result(*current, true, leading_number(found->item.value));
+    } else if (found.status().code() == Code::kNotFound) {
+      on_result(*current, false, kAbsent);
+    } else {
+      on_failure(*current, found.status());
+    }
+  };
+  const std::string& name = names_[request.key];
+  std::string body;
+  kv::encode(kv::Get{.key = name}, body);
+  const state::Query query{
+      group_of(request.key), state::ServiceId::kKv, {}, body, cluster_.plan().attempt};
+  cluster_.node(attempt.node)->cache().read({query, service::cache::line_of({}, name)}, done);
+}
+
+// ---- through a Redis connection -----------------------------------------------------------------
+
+void RegisterWorkload::send_to_redis(const Request& request, const Attempt& attempt) {
+  std::shared_ptr<RedisConnection>& connection = request.client->connection;
+  if (connection == nullptr || !connection->is_open() || connection->node() != attempt.node) {
+    if (connection != nullptr) {
+      connection->close_when_idle();
+    }
+    connection = RedisConnection::open(cluster_, attempt.node, prng_, {});
+  }
+  auto done = [this, attempt](const RedisReply* reply) { on_reply(attempt, reply); };
+  if (!request.is_transaction) {
+    connection->send(command_of(request), done);
+  } else if (request.op.kind == OpKind::kCas) {
+    watch_and_swap(request, attempt);
+  } else {
+    const Words pad = {"SET", names_[request.key] + ":padding", padding_of(request.id)};
+    connection->send_all({{"MULTI"}, command_of(request), pad, {"EXEC"}}, done);
+  }
+}
+
+RegisterWorkload::Words RegisterWorkload::command_of(const Request& request) const {
+  const Operation& op = request.op;
+  const std::string& name = names_[request.key];
+  Words words = read_prefix(request.mode);
+  if (request.dedup == Dedup::kKey) {
+    words = {"ONCE", std::to_string(request.id)};
+  }
+  const auto with = [&words](const Words& more) {
+    words.insert(words.end(), more.begin(), more.end());
+    return std::move(words);
+  };
+  switch (op.kind) {
+    case OpKind::kRead: return with({"GET", name});
+    case OpKind::kWrite: return with({"SET", name, text_of(op.argument)});
+    case OpKind::kDelete: return with({"DEL", name});
+    case OpKind::kAdd: return with({"INCR", name});
+    case OpKind::kCas: break;
+  }
+  if (op.expected == kAbsent) {
+    return with({"SET", name, text_of(op.argument), "NX"});
+  }
+  return with({"KV.PUT", name, text_of(op.argument), "IFVALUE", text_of(op.expected)});
+}
+
+void RegisterWorkload::watch_and_swap(const Request& request, const Attempt& attempt) {
+  RedisConnection& connection = *request.client->connection;
+  const std::string& name = names_[request.key];
+  connection.send({"WATCH", name}, [&connection](const RedisReply* reply) {
+    if (reply != nullptr && reply->kind == '-') {
+      connection.reset();
+    }
+  });
+  connection.send({"GET", name}, [this, attempt, &connection, &name](const RedisReply* reply) {
+    Request& current = *find(attempt);
+    if (!status_of(reply).ok()) {
+      if (reply != nullptr) {
+        connection.reset();  // ends the WATCH
+      }
+      on_failure(current, Status(Code::kUnavailable, "the transaction was not sent"));
+    } else if (register_value(*reply) != current.op.expected) {
+      connection.send({"UNWATCH"}, [](const RedisReply*) {});
+      on_result(current, false, 0);
+    } else {
+      connection.send_all({{"MULTI"}, {"SET", name, text_of(current.op.argument)}, {"EXEC"}},
+                          [this, attempt](const RedisReply* exec) { on_reply(attempt, exec); });
+    }
+  });
+}
+
+void RegisterWorkload::on_reply(const Attempt& attempt, const RedisReply* reply) {
+  Request* const request = find(attempt);
+  if (request == nullptr) {
+    return;
+  }
+  const OpKind kind = request->op.kind;
+  const Status status = status_of(reply);
+  if (kind == OpKind::kCas &&
+      (status.code() == Code::kPreconditionFailed || status.code() == Code::kNotFound)) {
+    return on_result(*request, false, 0);
+  }
+  if (!status.ok() && row_of(status.code()).retry == RetrySafety::kNo) {
+    return complain("a command on " + names_[request->key] + " was refused: " + reply->text);
+  }
+  if (!status.ok()) {
+    return on_failure(*request, status);
+  }
+  if (request->is_transaction && reply->elements.empty()) {
+    // EXEC was aborted because the key was written since WATCH, perhaps with the same value. That
+    // says nothing about the value, so the operation is left out of the history.
+    world_.count("redis_exec_aborted");
+    ++answered_;
+    return end(*request);
+  }
+  const RedisReply& result = request->is_transaction ? reply->elements.front() : *reply;
+  world_.count(kind == OpKind::kRead ? "redis_register_read" : "redis_register_written");
+  const bool ok = kind == OpKind::kDelete ? result.number == 1 : result.kind != '_';
+  on_result(*request, ok, register_value(result));
+}
+
+// ---- outcomes -----------------------------------------------------------------------------------
+
+void RegisterWorkload::on_failure(Request& request, const Status& status) {
+  if (world_.tracing()) {
+    world_.trace(NodeId(), "key " + std::to_string(request.key) + " " + show(request.op) + ": " +
+                               status.to_string());
+  }
+  const RetrySafety advice = row_of(status.code()).retry;
+  if (request.op.kind == OpKind::kRead || (advice == RetrySafety::kSafe && request.is_awaited)) {
+    return retry(request);
+  }
+  if (advice == RetrySafety::kSafe) {
+    return end(request);  // the write had no effect, and its client no longer waits
+  }
+  if (advice == RetrySafety::kWithKey && request.dedup == Dedup::kKey) {
+    world_.count("retried_by_key");
+    return retry(request);
+  }
+  if (status.code() == Code::kPreconditionFailed) {
+    world_.count("refused_by_release");
+  }
+  end_unknown(request);
+}
+
+void RegisterWorkload::on_result(Request& request, bool ok, int64_t value) {
+  Operation& op = request.op;
+  op.ok = ok;
+  op.result = value;
+  op.end = world_.now();
+  ++answered_;
+  if (world_.tracing()) {
+    world_.trace(NodeId(), "key " + std::to_string(request.key) + " " + show(op));
+  }
+  if (request.mode.consistency == state::Consistency::kEventual) {
+    world_.count("eventual_read");
+    const auto place = static_cast<uint64_t>(value) - 1;
+    const bool was_written = place < written_to_.size() && written_to_[place] == request.key;
+    if (!is_counter(request.key) && value != kAbsent && !was_written) {
+      complain("an eventual read saw a value that nobody wrote: " + show(op));
+    }
+    return end(request);
+  }
+  if (request.mode.consistency == state::Consistency::kBounded) {
+    const int64_t bound = request.mode.bound.nanos() / 1000 * (1000 + kBoundSlackPerMille);
+    op.start = Instant::from_nanos(std::max<int64_t>(0, op.start.nanos() - bound));
+    world_.count("bounded_read");
+  }
+  histories_[request.key].push_back(op);
+  end(request);
+}
+
+void RegisterWorkload::check_monotonic(const Request& request, NodeId asked,
+                                       const state::AnswerOrigin& origin) {
+  if (request.mode.consistency != state::Consistency::kEventual || origin.node != asked) {
+    return;
+  }
+  const GroupId group = group_of(request.key);
+  Index& seen = seen_index_[{cluster_.life(asked), group, cluster_.birth(asked, group)}];
+  if (origin.index < seen) {
+    complain("eventual reads of one process went back in time: " + show(request.op));
+  }
+  seen = origin.index;
+}
+
+void RegisterWorkload::end_unknown(Request& request) {
+  if (request.op.kind != OpKind::kRead) {
+    ++unknown_;
+    world_.count("unknown_outcome");
+    request.op.unknown = true;
+    request.op.end = world_.now();
+    histories_[request.key].push_back(request.op);
+  }
+  end(request);
+}
+
+void RegisterWorkload::end(Request& request) {
+  release_client(request);
+  requests_.erase(uint64_t{request.id});
+}
+
+void RegisterWorkload::release_client(Request& request) {
+  if (std::exchange(request.is_awaited, false) && --request.client->awaited == 0) {
+    rest(*request.client);
+  }
+}
+
+// ---- the end of a run ---------------------------------------------------------------------------
+
+void RegisterWorkload::finish() {
+  stopped_ = true;
+  for (uint32_t key = 0; key < histories_.size(); ++key) {
+    attempt(add_request(clients_[key % clients_.size()], key));
+  }
+}
+
+std::string RegisterWorkload::unfinished() {
+  const Request& request = requests_.begin()->second;
+  return "register " + std::to_string(request.key) + " still waits for " + show(request.op);
+}
+
+std::string RegisterWorkload::check() {
+  while (!requests_.empty()) {
+    end_unknown(requests_.begin()->second);
+  }
+  for (uint32_t key = 0; key < histories_.size(); ++key) {
+    const Verdict verdict = check_linearizable(histories_[key]);
+    if (verdict.kind == Verdict::Kind::kViolated) {
+      return "register " + std::to_string(key) + " of group " +
+             std::to_string(group_of(key).value()) + ": " + verdict.explanation;
+    }
+    if (verdict.kind == Verdict::Kind::kUndecided) {
+      ++undecided_;
+    }
+  }
+  return "";
+}
+
+}  // namespace quorate::sim

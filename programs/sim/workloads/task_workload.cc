@@ -1,0 +1,270 @@
+// SPDX-License-Identifier: Apache-2.0
+// The simulated users of the task service. They submit runs (named sets of tasks), cancel some of
+// them, and watch each run's events until it ends. The simulated workers are in workers.cc.
+#include "programs/sim/workloads/task_workload.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/text.h"
+
+namespace quorate::sim {
+namespace {
+
+namespace task = service::task;
+
+constexpr std::string_view kPools[] = {"near", "far"};
+constexpr uint64_t kFleetLocks = 2;
+constexpr uint64_t kTasksMax = 8;
+constexpr Duration kFleetTimeout = Duration::seconds(1);
+// A request is repeated after this time, because its response may never arrive.
+constexpr Duration kAgain = Duration::millis(1'200);
+
+}  // namespace
+
+TaskWorkload::TaskWorkload(Cluster& cluster)
+    : Workload(cluster, cluster.plan().task_workers), workers_(cluster.plan().task_workers) {}
+
+void TaskWorkload::start() {
+  for (size_t i = 0; i < workers_.size(); ++i) {
+    workers_[i].name = "worker-" + std::to_string(i);
+    workers_[i].pool = kPools[i % std::size(kPools)];
+    begin(workers_[i]);
+  }
+  if (!workers_.empty()) {
+    submit();
+  }
+}
+
+void TaskWorkload::stop() {
+  stopped_ = true;
+  for (const Worker& worker : workers_) {
+    world_.resume(worker.life);
+  }
+}
+
+TaskWorkload::Task& TaskWorkload::task_of(const AttemptKey& attempt) {
+  return runs_.at(leases_.at(attempt).run).tasks.at(attempt.second.task.value() - 1);
+}
+
+void TaskWorkload::submit() {
+  if (stopped_) {
+    return;
+  }
+  world_.after(pause() * 8, [this] { submit(); });
+  const uint64_t number = runs_.size() + 1;
+  Run& run = runs_[number];
+  run.name = std::to_string(number);
+  run.pool = kPools[prng_.below(std::size(kPools))];
+  run.retries = prng_.below(3);
+  run.tasks.resize(1 + prng_.below(kTasksMax));
+  for (uint64_t at = 0; at < run.tasks.size(); ++at) {
+    Task& task = run.tasks[at];
+    task.cpu = 1 + prng_.below(2);
+    if (prng_.bernoulli(1, 3)) {
+      task.lock = "lock-" + std::to_string(prng_.below(kFleetLocks));
+    } else {
+      task.lock = "";
+    }
+    task.needs_success = prng_.bernoulli(1, 2);
+    while (at > 0 && prng_.bernoulli(1, 3)) {
+      task.after.emplace_back(static_cast<uint32_t>(1 + prng_.below(at)));
+    }
+  }
+  send(number);
+  if (prng_.bernoulli(1, 10)) {
+    world_.after(Duration::millis(prng_.between(1, 1'500)), [this, number] { cancel(number); });
+  }
+}
+
+// Submits the run's tasks in several batches, and repeats each batch until it is acknowledged.
+void TaskWorkload::send(uint64_t number) {
+  Run& run = runs_.at(number);
+  if (run.sent == run.tasks.size()) {
+    return;
+  }
+  world_.after(kAgain, [this, number] { send(number); });
+  NodeId node;
+  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
+  if (via == nullptr) {
+    return;
+  }
+  const uint64_t end = run.sent + 1 + prng_.below(run.tasks.size() - run.sent);
+  task::Submit part{.run = run.name, .pool = run.pool, .first = run.sent + 1};
+  part.last = end == run.tasks.size();
+  part.plan.retries = run.retries;
+  part.plan.backoff = Duration::millis(50);
+  for (uint64_t at = run.sent; at < end; ++at) {
+    const Task& task = run.tasks[at];
+    task::Submit::Task& sent = part.tasks.emplace_back();
+    sent.name = run.name;
+    sent.cpu = task.cpu;
+    if (!task.lock.empty()) {
+      sent.locks = {task.lock};
+    }
+    (task.needs_success ? sent.after_success : sent.after) = task.after;
+  }
+  via->api().call(
+      part, {.timeout = kFleetTimeout},
+      [this, number, end](const Result<task::SubmitResult>& answer, const state::AnswerOrigin&) {
+        Run& sent = runs_.at(number);
+        if (answer.ok() && end > sent.sent) {
+          world_.count(answer->known > 0 ? "task_known" : "task_submitted");
+          const bool is_first = std::exchange(sent.sent, end) == 0;
+          if (is_first) {
+            follow(number);
+          }
+          send(number);
+        } else if (!answer.ok() && sent.is_cancelled &&
+                   answer.status().code() == Code::kPreconditionFailed) {
+          // The run was cancelled, so its remaining tasks can no longer be submitted.
+          sent.tasks.resize(sent.sent);
+        }
+      });
+}
+
+void TaskWorkload::cancel(uint64_t number) {
+  Run& run = runs_.at(number);
+  run.is_cancelled = true;
+  NodeId node;
+  if (TaskFrontend* const via = any_frontend<TaskFrontend>(node)) {
+    via->api().call(task::Cancel{.run = run.name, .pool = run.pool}, {.timeout = kFleetTimeout},
+                    [this](const Result<task::CancelResult>& answer, const state::AnswerOrigin&) {
+                      world_.count(answer.ok() ? "task_run_cancelled" : "task_run_not_cancelled");
+                    });
+  }
+}
+
+// ---- clients that follow the events of a run ----------------------------------------------------
+
+void TaskWorkload::follow(uint64_t number) {
+  Run& run = runs_.at(number);
+  if (run.is_over) {
+    return;
+  }
+  NodeId node;
+  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
+  if (via == nullptr) {
+    world_.after(Duration::millis(50), [this, number] { follow(number); });
+    return;
+  }
+  const auto heard = std::make_shared<bool>(false);
+  const state::ReadMode mode = {.consistency = prng_.bernoulli(1, 2)
+                                                   ? state::Consistency::kEventual
+                                                   : state::Consistency::kLinearizable,
+                                .bound = {}};
+  via->api().call(
+      task::ListEvents{.run = run.name,
+                       .pool = run.pool,
+                       .after = run.seen,
+                       .only_ends = true,
+                       .limit = 1 + prng_.below(4)},
+      {.timeout = kFleetTimeout, .mode = mode, .until = world_.now() + Duration::millis(500)},
+      [this, number, heard](const Result<task::EventPage>& page, const state::AnswerOrigin&) {
+        if (std::exchange(*heard, true)) {
+          return;
+        }
+        if (page.ok()) {
+          on_events(number, *page);
+        }
+        world_.after(pause(), [this, number] { follow(number); });
+      });
+  world_.after(kFleetTimeout * 2, [this, number, heard] {
+    if (!std::exchange(*heard, true)) {
+      follow(number);
+    }
+  });
+}
+
+void TaskWorkload::on_events(uint64_t number, const task::EventPage& page) {
+  Run& run = runs_.at(number);
+  for (const task::TaskView& view : page.tasks) {
+    if (view.sequence <= run.seen || !run.ended.insert(view.task).second) {
+      complain("the completion of a task of run " + run.name + " was seen twice");
+      return;
+    }
+    run.seen = view.sequence;
+  }
+  if (page.ended && !std::exchange(run.is_over, true)) {
+    if (run.ended.size() < run.sent) {
+      complain("run " + run.name + " has ended, but a task's completion event is missing");
+      return;
+    }
+    world_.count("task_run_ended");
+    audit(number, 0);
+  }
+}
+
+void TaskWorkload::audit(uint64_t number, uint64_t after) {
+  Run& run = runs_.at(number);
+  NodeId node;
+  TaskFrontend* const via = any_frontend<TaskFrontend>(node);
+  if (via == nullptr) {
+    world_.after(Duration::millis(50), [this, number, after] { audit(number, after); });
+    return;
+  }
+  via->api().call(
+      task::Audit{run.name, run.pool, after, 3}, {.timeout = kFleetTimeout},
+      [this, number, after](const Result<task::AuditPage>& page, const state::AnswerOrigin&) {
+        if (!page.ok()) {
+          world_.after(kAgain, [this, number, after] { audit(number, after); });
+          return;
+        }
+        Run& ended = runs_.at(number);
+        if (page->submitted != page->ended || page->submitted < ended.sent) {
+          complain("run " + ended.name + " has unfinished tasks");
+        }
+        for (const task::AuditEntry& proof : page->tasks) {
+          check_proof(ended, proof, proofs_[number]);
+        }
+        if (page->more) {
+          audit(number, page->tasks.back().task.value());
+        }
+      });
+}
+
+void TaskWorkload::check_proof(Run& run, const task::AuditEntry& proof,
+                               std::map<TaskNumber, task::AuditEntry>& proofs) {
+  proofs[proof.task] = proof;
+  const std::string name = "task " + std::to_string(proof.task.value()) + " of run " + run.name;
+  if (proof.verdict == task::Verdict::kNone) {
+    complain(name + " has no verdict");
+  }
+  world_.count("task_" +
+               std::string(verb::kNamesOf<task::Verdict>[static_cast<size_t>(proof.verdict)]));
+  if (proof.superseded != 0) {
+    world_.count("task_superseded");
+  }
+  const auto lease = std::find_if(leases_.begin(), leases_.end(), [&](const auto& each) {
+    return each.first.second.task == proof.task && each.first.second.token == proof.token &&
+           runs_.at(each.second.run).name == run.name;
+  });
+  const bool was_reported = task::is_success(proof.verdict) || task::is_failure(proof.verdict);
+  if (was_reported && (lease == leases_.end() || lease->second.reported != proof.verdict)) {
+    complain(name + " has a result that no worker reported");
+  }
+  if (proof.token.none() || proof.task.value() > run.tasks.size()) {
+    return;
+  }
+  for (const TaskNumber other : run.tasks[proof.task.value() - 1].after) {
+    const auto before = proofs.find(other);
+    if (before == proofs.end() || before->second.counted > proof.token) {
+      complain(name + " started before one of its dependencies had ended");
+    }
+  }
+}
+
+std::string TaskWorkload::unfinished() {
+  for (const auto& [number, run] : runs_) {
+    if (run.sent < run.tasks.size()) {
+      return "run " + run.name + " is not submitted";
+    }
+    if (!run.tasks.empty() && !run.is_over) {
+      return "run " + run.name + " has not ended: " + std::to_string(run.ended.size()) + " of " +
+             std::to_string(run.tasks.size()) + " tasks have ended";
+    }
+  }
+  return "";
+}
+
+}  // namespace quorate::sim

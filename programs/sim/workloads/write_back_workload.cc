@@ -1,0 +1,202 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/sim/workloads/write_back_workload.h"
+
+#include <algorithm>
+#include <cstdlib>
+
+#include "coherence/home_store.h"
+#include "meta/api.h"
+
+namespace quorate::sim {
+namespace {
+
+constexpr std::string_view kSavedRegion = "saved-later";
+constexpr uint64_t kSavedEntries = 4;
+constexpr Duration kSavedAfter = Duration::millis(50);
+constexpr Duration kSavedTimeout = Duration::seconds(2);
+constexpr uint64_t kSavedReadsPercent = 70;
+constexpr service::cache::Configure kSavedSettings = {
+    .region = kSavedRegion, .entries_max = kSavedEntries, .write_back = kSavedAfter};
+
+}  // namespace
+
+WriteBackWorkload::WriteBackWorkload(Cluster& cluster)
+    : Workload(cluster, cluster.plan().write_back_clients),
+      clients_(cluster.plan().write_back_clients) {
+  for (uint32_t i = 0; i < clients_.size(); ++i) {
+    clients_[i].number = i + 1;
+  }
+}
+
+void WriteBackWorkload::start() {
+  if (!clients_.empty()) {
+    configure();
+  }
+}
+
+// Creates the cache region, retrying until that succeeds. The clients start only afterwards.
+void WriteBackWorkload::configure() {
+  if (is_configured_ || stopped_) {
+    return;
+  }
+  world_.after(Duration::millis(300), [this] { configure(); });
+  const NodeId id = cluster_.any_entry_node(prng_);
+  if (!cluster_.running(id) || cluster_.is_paused(id)) {
+    return;
+  }
+  world_.after(cluster_.life(id), Duration(), [this, id] {
+    // The settings of a cache (region) are stored in the meta group, which must be bootstrapped
+    // first. Repeating the bootstrap is harmless.
+    meta::Bootstrap cluster;
+    cluster.settings.cluster_id = 1;
+    cluster.groups = static_cast<uint32_t>(cluster_.plan().groups);
+    for (const NodeId member : cluster_.ids()) {
+      meta::NodeSpec& node = cluster.nodes.emplace_back();
+      node.id = member;
+      node.addresses.raft = Network::address_of(member);
+    }
+    meta::Api(*cluster_.node(id)).apply(cluster, [](const auto&, const auto&) {});
+    cluster_.frontend<CacheFrontend>(id)->api().call(
+        kSavedSettings, {},
+        [this](const Result<service::cache::ConfigureResult>& done, const state::AnswerOrigin&) {
+          if (done.ok() && !std::exchange(is_configured_, true)) {
+            for (Client& client : clients_) {
+              rest(client);
+            }
+            move();
+          }
+        });
+  });
+}
+
+// Simulates an administrator who keeps dropping and recreating the cache region's settings through
+// random nodes, without waiting for the outcome. Each change switches the region between keeping
+// new values in the leaders' memory (write-back) and writing them to the Raft log.
+void WriteBackWorkload::move() {
+  if (stopped_) {
+    return;
+  }
+  world_.after(world_.between(kSavedAfter, kSavedTimeout), [this] { move(); });
+  const NodeId id = cluster_.any_entry_node(prng_);
+  if (!cluster_.running(id)) {
+    return;
+  }
+  world_.after(cluster_.life(id), Duration(), [this, id, removes = prng_.bernoulli(1, 3)] {
+    if (!cluster_.speaks(id)) {
+      return;
+    }
+    const auto count = [this](const auto& done, const state::AnswerOrigin&) {
+      world_.count(done.ok() ? "saved_later_moved" : "saved_later_not_moved");
+    };
+    auto& api = cluster_.frontend<CacheFrontend>(id)->api();
+    if (removes) {
+      api.call(service::cache::Drop{kSavedRegion}, {}, count);
+    } else {
+      api.call(kSavedSettings, {}, count);
+    }
+  });
+}
+
+std::string WriteBackWorkload::key_of(const Client& client) {
+  return "count-" + std::to_string(client.number) + "-" + std::to_string(client.epoch);
+}
+
+void WriteBackWorkload::rest(Client& client) {
+  world_.after(pause(), [this, &client, step = ++client.step] {
+    if (client.step == step && !stopped_) {
+      begin(client);
+    }
+  });
+}
+
+// Sends a request to a random node. The request runs inside the node's simulated process, so it is
+// delayed if the node is paused, and dropped if the node dies.
+void WriteBackWorkload::begin(Client& client) {
+  const NodeId id = cluster_.any_entry_node(prng_);
+  if (!cluster_.running(id)) {
+    return rest(client);
+  }
+  const bool reads = prng_.bernoulli(kSavedReadsPercent, 100);
+  const uint64_t step = ++client.step;
+  world_.after(cluster_.life(id), Duration(), [this, &client, id, step, reads] {
+    if (client.step == step && cluster_.speaks(id)) {
+      if (reads) {
+        read(client, *cluster_.frontend<CacheFrontend>(id));
+      } else {
+        write(client, *cluster_.frontend<CacheFrontend>(id));
+      }
+    }
+  });
+  world_.after(kSavedTimeout, [this, &client, step, reads] {
+    if (client.step == step) {
+      if (!reads) {
+        client = Client{client.number, client.step, client.epoch + 1};
+      }
+      rest(client);
+    }
+  });
+}
+
+void WriteBackWorkload::write(Client& client, CacheFrontend& frontend) {
+  const std::string key = key_of(client);
+  const std::string value = std::to_string(++client.written);
+  frontend.api().call(
+      service::cache::Put{.region = kSavedRegion, .key = key, .value = value},
+      {.timeout = cluster_.plan().attempt},
+      [this, &client, step = client.step](const Result<service::cache::PutResult>& written,
+                                          const state::AnswerOrigin&) {
+        if (client.step != step) {
+          return;
+        }
+        if (written.ok()) {
+          world_.count("saved_later_written");
+          client.floors[coherence::term_of_number(written->version)] = client.written;
+        } else if (row_of(written.status().code()).retry != RetrySafety::kSafe) {
+          client = Client{client.number, client.step, client.epoch + 1};
+        }
+        rest(client);
+      });
+}
+
+void WriteBackWorkload::read(Client& client, CacheFrontend& frontend) {
+  Client& owner = clients_[prng_.below(clients_.size())];
+  const std::string key = key_of(owner);
+  frontend.api().call(
+      service::cache::Get{.region = kSavedRegion, .key = key}, {.timeout = cluster_.plan().attempt},
+      [this, &client, step = client.step, &owner, epoch = owner.epoch, floors = owner.floors](
+          const Result<service::cache::Entry>& entry, const state::AnswerOrigin&) {
+        if (client.step != step) {
+          return;
+        }
+        if (entry.ok()) {
+          const Term term = coherence::term_of_number(entry->version);
+          const uint64_t seen = std::strtoull(std::string(entry->value).c_str(), nullptr, 10);
+          judge(owner, floors, term, seen);
+          if (owner.epoch == epoch) {
+            owner.floors[term] = std::max(owner.floors[term], seen);
+          }
+        }
+        if (entry.status().code() == Code::kNotFound) {
+          judge(owner, floors, Term(), 0);
+        }
+        world_.count(entry.ok() ? "saved_later_read" : "saved_later_missing");
+        rest(client);
+      });
+}
+
+// Checks that a read is not stale. `floors` has the smallest allowed value for each term. A value
+// that was only in a leader's memory may be lost with that leader, so reads in another term may
+// return less. A value that reached the Raft log is recorded under term zero, and no read in any
+// term may return less.
+void WriteBackWorkload::judge(const Client& owner, const Floors& floors, Term term, uint64_t seen) {
+  for (const auto& [floor_term, floor] : floors) {
+    if ((floor_term == term || floor_term.none()) && seen < floor) {
+      complain("stale read of a write-back cache value: " + std::to_string(seen) +
+               " was read from the key of client " + std::to_string(owner.number) +
+               ", expected at least " + std::to_string(floor) + ", in term " +
+               std::to_string(term.value()));
+    }
+  }
+}
+
+}  // namespace quorate::sim

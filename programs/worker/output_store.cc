@@ -1,0 +1,197 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/output_store.h"
+
+#include <fcntl.h>
+#include <unistd.h>
+
+#include <algorithm>
+#include <chrono>
+#include <filesystem>
+#include <vector>
+
+namespace quorate::worker {
+namespace {
+
+namespace fs = std::filesystem;
+
+constexpr size_t kPieceBytes = 256 * 1024;
+constexpr auto kWaitMax = std::chrono::milliseconds(200);
+// The output of one job may use at most 1/kShare of the disk space set with --keep-output.
+constexpr uint64_t kShare = 4;
+// The worker looks for old files to evict each time it has written 1/kScansPerCapacity of the size
+// set with --keep-output.
+constexpr uint64_t kScansPerCapacity = 16;
+constexpr int kOnlyForOwner = 0600;
+
+}  // namespace
+
+std::string frame_head(runner::Stream stream, size_t size) {
+  std::string head(1, stream == runner::Stream::kOutput ? '\1' : '\2');
+  for (unsigned shift = 0; shift < 32; shift += 8) {
+    head += static_cast<char>((size >> shift) & 0xFFU);
+  }
+  return head;
+}
+
+OutputStore::OutputStore(std::string folder, uint64_t bytes_max)
+    : folder_(std::move(folder)), bytes_max_(bytes_max) {
+  std::error_code error;
+  fs::create_directories(folder_, error);
+  make_room();
+}
+
+std::string OutputStore::path_of(const std::string& batch, const std::string& key) const {
+  return folder_ + "/" + batch + "." + key;
+}
+
+void OutputStore::open(const std::string& batch, const std::string& key, bool has_frames) {
+  const std::lock_guard lock(mutex_);
+  open_.emplace(batch, OpenOutput{.path = path_of(batch, key), .has_frames = has_frames});
+}
+
+void OutputStore::write(const std::string& batch, runner::Stream stream, std::string_view bytes) {
+  const std::lock_guard lock(mutex_);
+  const auto found = open_.find(batch);
+  if (found == open_.end()) {
+    return;
+  }
+  OpenOutput& output = found->second;
+  output.written += bytes.size();
+  output.is_cut = output.is_cut || output.size + bytes.size() > bytes_max_ / kShare;
+  if (output.is_cut) {
+    return;
+  }
+  if (!output.file.is_open()) {  // created lazily: most tests write nothing
+    output.file = runner::Descriptor(
+        ::open(output.path.c_str(), O_CREAT | O_RDWR | O_APPEND | O_CLOEXEC, kOnlyForOwner));
+  }
+  std::string piece;
+  if (output.has_frames) {
+    piece = frame_head(stream, bytes.size());
+  }
+  piece += bytes;
+  if (::write(output.file.get(), piece.data(), piece.size()) !=
+      static_cast<ssize_t>(piece.size())) {
+    output.is_cut = true;  // the disk is full; remove the partial frame
+    (void)!::ftruncate(output.file.get(), static_cast<off_t>(output.size));
+    return;
+  }
+  output.size += piece.size();
+  changed_.notify_all();
+}
+
+void OutputStore::close(const std::string& batch) {
+  {
+    const std::lock_guard lock(mutex_);
+    const auto found = open_.find(batch);
+    if (found == open_.end()) {
+      return;
+    }
+    closed_bytes_ += found->second.size;
+    open_.erase(found);
+    changed_.notify_all();
+  }
+  if (closed_bytes_ > bytes_max_ / kScansPerCapacity) {
+    make_room();
+  }
+}
+
+// Returns the secret key that a client needs to read a run's output, or "" if the run has no output
+// file here. The key is stored in the names of the output files (RUN-TOKEN.KEY), so that it
+// survives a restart of the worker.
+std::string OutputStore::key_of(const std::string& run) const {
+  const std::string begin = run + "-";
+  {
+    const std::lock_guard lock(mutex_);
+    const auto found = open_.lower_bound(begin);
+    if (found != open_.end() && found->first.starts_with(begin)) {
+      return found->second.path.substr(found->second.path.rfind('.') + 1);
+    }
+  }
+  std::error_code error;
+  for (const auto& entry : fs::directory_iterator(folder_, error)) {
+    const std::string name = entry.path().filename().string();
+    if (name.starts_with(begin)) {
+      return name.substr(name.rfind('.') + 1);
+    }
+  }
+  return "";
+}
+
+uint64_t OutputStore::size(const std::string& batch) const {
+  const std::lock_guard lock(mutex_);
+  const auto found = open_.find(batch);
+  if (found == open_.end()) {
+    return 0;
+  }
+  return found->second.written;
+}
+
+std::optional<OutputStore::OutputChunk> OutputStore::read(const std::string& batch,
+                                                          const std::string& key, uint64_t from) {
+  const std::string path = path_of(batch, key);
+  OutputChunk piece;
+  {
+    std::unique_lock lock(mutex_);
+    const auto is_waiting = [&] {
+      const auto found = open_.find(batch);
+      return found != open_.end() && found->second.path == path && found->second.size <= from;
+    };
+    changed_.wait_for(lock, kWaitMax, [&] { return !is_waiting(); });
+    const auto found = open_.find(batch);
+    if (found != open_.end() && found->second.path != path) {
+      return std::nullopt;  // wrong key
+    }
+    piece.is_last = found == open_.end();
+    if (is_waiting()) {
+      return piece;
+    }
+  }
+  const runner::Descriptor file(::open(path.c_str(), O_RDONLY | O_CLOEXEC));
+  if (!file.is_open()) {
+    return std::nullopt;
+  }
+  piece.bytes.resize(kPieceBytes);
+  const ssize_t count =
+      pread(file.get(), piece.bytes.data(), piece.bytes.size(), static_cast<off_t>(from));
+  piece.bytes.resize(count > 0 ? static_cast<size_t>(count) : 0);
+  piece.is_last = piece.is_last && piece.bytes.size() < kPieceBytes;
+  return piece;
+}
+
+void OutputStore::make_room() {
+  closed_bytes_ = 0;
+  remove_oldest(folder_, bytes_max_);
+}
+
+namespace fs = std::filesystem;
+
+void remove_oldest(const std::string& folder, uint64_t bytes_max,
+                   const std::set<std::string>& used) {
+  struct File {
+    fs::file_time_type changed;
+    uint64_t size;
+    fs::path path;
+  };
+  std::vector<File> files;
+  std::error_code error;
+  uint64_t total = 0;
+  for (const auto& entry : fs::directory_iterator(folder, error)) {
+    const uint64_t size = entry.file_size(error);
+    total += size;
+    if (!used.contains(entry.path().stem())) {
+      files.push_back({entry.last_write_time(error), size, entry.path()});
+    }
+  }
+  std::sort(files.begin(), files.end(),
+            [](const File& a, const File& b) { return a.changed < b.changed; });
+  for (const File& file : files) {
+    if (total <= bytes_max) {
+      break;
+    }
+    fs::remove(file.path, error);
+    total -= file.size;
+  }
+}
+
+}  // namespace quorate::worker

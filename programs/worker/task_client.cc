@@ -1,0 +1,469 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "programs/worker/task_client.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/text.h"
+#include "programs/worker/result_text.h"
+#include "service/task/verbs.h"
+
+namespace quorate::worker {
+
+using runner::TaskUpdate;
+using verbs::Sequence;
+using verbs::Verdict;
+
+namespace {
+
+// After this time without a response, the client tries the next node.
+constexpr Duration kTryTimeout = Duration::seconds(3);
+// The timeout of a long poll is the time that the server may wait, plus this margin.
+constexpr Duration kTransitTimeMax = Duration::seconds(5);
+constexpr uint64_t kPageItems = 10'000;
+constexpr size_t kReasonBytesMax = 200;
+
+// runner::Outcome lists the same cases in the same order as Verdict::kPassed to Verdict::kLost.
+// Verdict also has kNone at 0, so the two functions below convert by adding or subtracting one.
+static_assert(static_cast<size_t>(Verdict::kLost) == runner::kOutcomes);
+Verdict verdict_of(runner::Outcome outcome) {
+  return static_cast<Verdict>(static_cast<uint8_t>(outcome) + 1);
+}
+std::optional<runner::Outcome> outcome_of(Verdict verdict) {
+  if (verdict == Verdict::kNone || verdict > Verdict::kLost) {
+    return std::nullopt;
+  }
+  return static_cast<runner::Outcome>(static_cast<uint8_t>(verdict) - 1);
+}
+
+// Rounds a very short duration up to 1 ms. The API uses whole milliseconds, and would interpret
+// zero as "unknown".
+Duration at_least_a_milli(Duration duration) {
+  if (duration == Duration()) {
+    return duration;
+  }
+  return std::max(duration, Duration::millis(1));
+}
+
+std::optional<Duration> unless_zero(Duration duration) {
+  if (duration == Duration()) {
+    return std::nullopt;
+  }
+  return duration;
+}
+
+// Parses an attempt ID. An invalid ID, as from a corrupt line of the worker's journal, yields the
+// attempt 0-0-0. That is harmless, because the cluster has no such attempt.
+verbs::Attempt attempt_named(const std::string& word) {
+  const Result<verbs::Attempt> attempt = verbs::Attempt::parse(word);
+  if (!attempt.ok()) {
+    return verbs::Attempt();
+  }
+  return *attempt;
+}
+
+std::vector<verbs::Attempt> attempts_named(const std::vector<std::string>& words) {
+  std::vector<verbs::Attempt> attempts;
+  std::ranges::transform(words, std::back_inserter(attempts), attempt_named);
+  return attempts;
+}
+
+std::string word_of(const verbs::Attempt& attempt) {
+  if (attempt == verbs::Attempt()) {
+    return "";
+  }
+  return text_of(attempt);
+}
+
+std::vector<verbs::Slots> declared_slots(const Slots& slots) {
+  std::vector<verbs::Slots> all;
+  for (const auto& [name, count] : slots) {
+    all.push_back({name, count});
+  }
+  return all;
+}
+
+verbs::Submit::Task declared_task(const NewTask& task) {
+  verbs::Submit::Task given = {.name = task.name,
+                               .payload = task.payload,
+                               .family = task.family,
+                               .cpu = task.cpu,
+                               .memory = task.memory,
+                               .slots = declared_slots(task.slots),
+                               .locks = {task.locks.begin(), task.locks.end()},
+                               .labels = {task.labels.begin(), task.labels.end()},
+                               .alone = task.is_alone,
+                               .expected = at_least_a_milli(task.expected),
+                               .time_limit = at_least_a_milli(task.time_limit),
+                               .retries = task.retries};
+  for (const runner::TaskPosition other : task.after) {
+    given.after.emplace_back(other);
+  }
+  return given;
+}
+
+Result<LeasedTasks> leases_of(const Result<client::DecodedResponse<verbs::LeaseResult>>& response) {
+  RETURN_IF_ERROR(response);
+  LeasedTasks taken = {.leases = {}, .shared = {}, .last = response->last.value()};
+  for (const verbs::Lease& lease : response->tasks) {
+    taken.leases.push_back({text_of(lease.attempt), std::string(lease.name),
+                            std::string(lease.payload), lease.tries, lease.time_limit});
+  }
+  for (const verbs::LeaseResult::Run& run : response->runs) {
+    taken.shared[std::to_string(run.run.value())] = run.shared;
+  }
+  return taken;
+}
+
+// Returns nullopt if the attempt has no result because it was cancelled or is still running.
+std::optional<runner::AttemptReport> report_from(const verbs::TaskResult& result) {
+  const std::optional<runner::Outcome> outcome = outcome_of(result.verdict);
+  if (!outcome && result.verdict != Verdict::kNotRun) {
+    return std::nullopt;
+  }
+  runner::AttemptReport report;
+  report.outcome = outcome.value_or(runner::Outcome::kFailed);
+  report.duration = result.duration;
+  report.code = static_cast<uint32_t>(result.code);
+  read_message(result.message, report);
+  if (result.verdict == Verdict::kNotRun && report.message.empty()) {
+    report.message = "not run, because a task that it depends on has failed";
+  } else if (result.verdict == Verdict::kLost && report.message.empty()) {
+    report.message = "every worker that ran this task died or became unreachable";
+  }
+  report.output = unpack(result.output);
+  return report;
+}
+
+client::Options with_timeouts(client::Options options, Duration try_timeout) {
+  options.try_timeout = try_timeout;
+  return options;
+}
+
+}  // namespace
+
+verbs::TaskResult declared(const TaskResult& result) {
+  return {.attempt = attempt_named(result.attempt),
+          .verdict = verdict_of(result.outcome),
+          .duration = at_least_a_milli(result.duration),
+          .code = std::min<uint32_t>(result.code, UINT8_MAX),
+          .message = result.message,
+          .output = result.output,
+          .output_size = result.output_size};
+}
+
+TaskResult owned(const verbs::TaskResult& result) {
+  return {.attempt = word_of(result.attempt),
+          .outcome = outcome_of(result.verdict).value_or(runner::Outcome::kLost),
+          .duration = result.duration,
+          .code = static_cast<uint32_t>(result.code),
+          .message = std::string(result.message),
+          .output = std::string(result.output),
+          .output_size = result.output_size};
+}
+
+TaskUpdate update_of(const verbs::TaskView& task) {
+  TaskUpdate update;
+  update.task = task.task.value();
+  update.name = task.name;
+  if (task.state == verbs::TaskState::kRunning) {
+    update.state = TaskUpdate::State::kRunning;
+  } else if (task.state == verbs::TaskState::kEnded) {
+    update.state = TaskUpdate::State::kEnded;
+  } else {
+    update.state = TaskUpdate::State::kWaiting;
+  }
+  update.worker = task.worker;
+  update.attempt = word_of(task.result.attempt);
+  update.is_flaky = task.flaky;
+  update.output_size = task.result.output_size;
+  if (update.state == TaskUpdate::State::kEnded) {
+    update.report = report_from(task.result);
+  }
+  for (const verbs::AttemptView& other : task.others) {
+    const std::optional<runner::AttemptReport> report = report_from(other.result);
+    // Keep only the earlier attempts in which the test itself failed. The test is not to blame if
+    // its worker was lost, or if the result arrived too late to count (`superseded`).
+    if (report && is_failure(report->outcome) && report->outcome != runner::Outcome::kLost &&
+        !other.superseded) {
+      update.failures.push_back({*report, 0, Instant() - (task.started_at - other.started_at),
+                                 std::string(other.worker), word_of(other.result.attempt)});
+    }
+  }
+  return update;
+}
+
+TaskClient::TaskClient(const client::Options& options, std::function<bool()> is_over)
+    : options_(options),
+      client_(with_timeouts(options, kTryTimeout)),
+      is_over_(std::move(is_over)) {}
+
+// Sends a request to the task service. By default, the request may be retried, because the service
+// detects duplicates. The requests Take and Register are not idempotent, so their callers override
+// that default with `how`.
+template <class V>
+client::ResponseOrError<V> TaskClient::ask(const V& verb, client::Call how) {
+  how.is_over = is_over_;
+  return client::ask(client_, verb, std::move(how));
+}
+
+// Sends `verb` as a long poll, on a separate connection whose timeouts are longer than `wait`.
+template <class V>
+client::ResponseOrError<V> TaskClient::wait(const V& verb, Duration wait) {
+  if (!waiting_ || waited_ < wait) {
+    client::Options options = with_timeouts(options_, wait + kTransitTimeMax);
+    options.timeout = wait + kTransitTimeMax * 2;
+    waiting_ = std::make_unique<client::HttpClient>(std::move(options));
+    waited_ = wait;
+  }
+  const client::Call how = {.idempotent = true, .reads = true, .waits = true, .is_over = is_over_};
+  client::ResponseOrError<V> response =
+      client::ask(*waiting_, verb, how, client::waiting_for(wait));
+  // After a failure, send the next poll to another node. The node that failed may be hanging with
+  // its connections still open.
+  if (!response.ok()) {
+    waiting_.reset();
+    std::rotate(options_.nodes.begin(), options_.nodes.begin() + 1, options_.nodes.end());
+  }
+  return response;
+}
+
+Result<uint64_t> TaskClient::register_worker(const WorkerOffer& offer) {
+  const auto response = ask(verbs::Register{.worker = offer.name,
+                                            .pool = offer.pool,
+                                            .cpu = offer.cpu,
+                                            .memory = offer.memory,
+                                            .slots = declared_slots(offer.slots),
+                                            .labels = {offer.labels.begin(), offer.labels.end()},
+                                            .lease = offer.lease,
+                                            .address = offer.address},
+                            client::with_key());
+  RETURN_IF_ERROR(response);
+  return response->instance.value();
+}
+
+Result<LeasedTasks> TaskClient::lease_tasks(const WorkerOffer& offer, uint64_t instance,
+                                            uint64_t number, const std::vector<std::string>& held,
+                                            LeaseMode want) {
+  // This many tasks fit into one response, even with the largest payloads.
+  constexpr uint64_t kTasksMax = 256;
+  return leases_of(ask(verbs::LeaseTasks{.worker = offer.name,
+                                         .pool = offer.pool,
+                                         .instance = Sequence(instance),
+                                         .number = number,
+                                         .limit = want == LeaseMode::kNone ? 0 : kTasksMax,
+                                         .held = attempts_named(held),
+                                         .push = want == LeaseMode::kAll},
+                       {.idempotent = false}));
+}
+
+Result<LeasedTasks> TaskClient::next(const WorkerOffer& offer, uint64_t instance, uint64_t after,
+                                     Duration wait) {
+  return leases_of(this->wait(
+      verbs::FetchLeases{offer.name, offer.pool, Sequence(instance), Sequence(after)}, wait));
+}
+
+Result<verbs::HeartbeatResult> TaskClient::send_heartbeat(const WorkerOffer& offer,
+                                                          uint64_t instance,
+                                                          const std::vector<std::string>& held) {
+  const auto response =
+      ask(verbs::Heartbeat{offer.name, offer.pool, Sequence(instance), attempts_named(held)});
+  RETURN_IF_ERROR(response);
+  return verbs::HeartbeatResult(*response);
+}
+
+Status TaskClient::report(const std::string& pool, const std::vector<TaskResult>& results) {
+  verbs::Report report = {.pool = pool};
+  std::ranges::transform(results, std::back_inserter(report.results), declared);
+  return ask(report);
+}
+
+Status TaskClient::give_back(const std::string& pool, const std::vector<std::string>& attempts,
+                             const std::string& why_unfit) {
+  std::string_view reason = std::string_view(why_unfit).substr(0, kReasonBytesMax);
+  for (int cuts = 0; cuts < 3 && !is_utf8(reason); ++cuts) {
+    reason.remove_suffix(1);  // the cut may have split a UTF-8 character
+  }
+  return ask(verbs::ReturnTasks{
+      .pool = pool,
+      .attempts = attempts_named(attempts),
+      .unfit = !why_unfit.empty(),
+      .reason = is_utf8(reason) ? reason : "the worker's error message is not valid UTF-8"});
+}
+
+Status TaskClient::leave(const WorkerOffer& offer) {
+  return ask(verbs::Leave{offer.name, offer.pool});
+}
+
+Status TaskClient::submit(const NewRun& run, uint64_t first, const std::vector<NewTask>& tasks,
+                          bool is_last) {
+  verbs::Submit submit = {.run = run.name,
+                          .pool = run.pool,
+                          .first = first,
+                          .last = is_last,
+                          .plan = {.failures_max = run.failures_max,
+                                   .time_limit = unless_zero(run.time_limit),
+                                   .retries = run.retries,
+                                   .keep = unless_zero(run.keep),
+                                   .suite = run.suite,
+                                   .shared = run.shared}};
+  std::ranges::transform(tasks, std::back_inserter(submit.tasks), declared_task);
+  return ask(submit);
+}
+
+Status TaskClient::limit(const NewRun& run, Duration time_limit) {
+  return ask(verbs::Configure{run.name, run.pool, {.time_limit = time_limit}});
+}
+
+Status TaskClient::cancel(const NewRun& run, const std::string& reason) {
+  return ask(verbs::Cancel{.run = run.name, .pool = run.pool, .reason = reason});
+}
+
+Result<RunEvents> TaskClient::events(const NewRun& run, uint64_t after, Duration wait) {
+  return follow(run, false, after, wait);
+}
+
+Result<RunEvents> TaskClient::ends(const NewRun& run, uint64_t after, Duration wait) {
+  return follow(run, true, after, wait);
+}
+
+Result<RunEvents> TaskClient::follow(const NewRun& run, bool only_ends, uint64_t after,
+                                     Duration wait) {
+  const auto page =
+      this->wait(verbs::ListEvents{run.name, run.pool, Sequence(after), only_ends}, wait);
+  RETURN_IF_ERROR(page);
+  RunEvents events = {.tasks = {}, .addresses = {}, .last = after, .has_ended = page->ended};
+  for (const verbs::TaskView& task : page->tasks) {
+    events.tasks.push_back(update_of(task));
+    events.addresses.emplace_back(task.address);
+    events.last = std::max(events.last, task.sequence.value());
+  }
+  return events;
+}
+
+Result<client::DecodedResponse<verbs::TaskView>> TaskClient::look_up(const NewRun& run,
+                                                                     runner::TaskPosition task) {
+  const auto page = ask(verbs::ListResults{
+      .run = run.name, .pool = run.pool, .details = true, .after = task - 1, .limit = 1});
+  RETURN_IF_ERROR(page);
+  if (page->tasks.empty()) {
+    return Status(Code::kNotFound, "the run has no task " + std::to_string(task));
+  }
+  return client::DecodedResponse<verbs::TaskView>{page->tasks.front(), page->body};
+}
+
+Result<TaskUpdate> TaskClient::details(const NewRun& run, runner::TaskPosition task) {
+  const auto found = look_up(run, task);
+  RETURN_IF_ERROR(found);
+  return update_of(*found);
+}
+
+Result<std::string> TaskClient::address_of_output(const NewRun& run, runner::TaskPosition task) {
+  const auto found = look_up(run, task);
+  RETURN_IF_ERROR(found);
+  return std::string(found->address);
+}
+
+Result<std::vector<runner::WorkerState>> TaskClient::workers(const std::string& pool) {
+  const auto page = ask(verbs::ListWorkers{.pool = pool, .limit = kPageItems});
+  RETURN_IF_ERROR(page);
+  std::vector<runner::WorkerState> workers;
+  for (const verbs::WorkerView& each : page->workers) {
+    runner::WorkerState& worker = workers.emplace_back();
+    worker.name = each.name;
+    worker.slots = static_cast<uint32_t>(each.cpu);
+    worker.busy = static_cast<uint32_t>(each.cpu_used);
+    worker.address = each.address;
+  }
+  return workers;
+}
+
+Result<client::DecodedResponse<verbs::RunView>> TaskClient::info(const NewRun& run) {
+  return ask(verbs::Info{run.name, run.pool});
+}
+
+Result<verbs::AuditPage> TaskClient::audit(const NewRun& run) {
+  verbs::AuditPage all;
+  do {
+    const uint64_t after = all.tasks.empty() ? 0 : all.tasks.back().task.value();
+    const auto page = ask(verbs::Audit{run.name, run.pool, after, kPageItems});
+    RETURN_IF_ERROR(page);
+    all.tasks.insert(all.tasks.end(), page->tasks.begin(), page->tasks.end());
+    all = {page->state, page->submitted, page->ended, std::move(all.tasks),
+           page->more && !page->tasks.empty()};
+  } while (all.more);
+  return all;
+}
+
+Status TaskClient::history(const std::string& pool, const std::string& suite, bool flaky,
+                           const SeeTest& see) {
+  std::string after;
+  do {  // The loop follows the cursor `next`, because an empty page need not be the last one.
+    const auto page = ask(verbs::History{suite, pool, flaky, after, kPageItems});
+    RETURN_IF_ERROR(page);
+    std::ranges::for_each(page->tests, see);
+    after = page->next;
+  } while (!after.empty());
+  return Status::success();
+}
+
+namespace {
+
+Status wrong_amount(std::string_view flag, std::string_view expected) {
+  return Status(Code::kInvalidArgument, std::string(flag) + " must be " + std::string(expected));
+}
+
+}  // namespace
+
+Result<uint64_t> read_bytes(std::string_view text, std::string_view flag) {
+  constexpr std::pair<std::string_view, uint64_t> kUnits[] = {
+      {"k", uint64_t{1} << 10U}, {"m", uint64_t{1} << 20U}, {"g", uint64_t{1} << 30U}};
+  uint64_t unit = 1;
+  for (const auto& [suffix, size] : kUnits) {
+    if (text.ends_with(suffix)) {
+      text.remove_suffix(suffix.size());
+      unit = size;
+      break;
+    }
+  }
+  uint64_t count = 0;
+  if (!read_whole(text, count) || count > static_cast<uint64_t>(INT64_MAX) / unit) {
+    return wrong_amount(flag, "a size such as 512m or 16g");
+  }
+  return count * unit;
+}
+
+std::vector<std::string> read_names(std::string_view text) {
+  std::vector<std::string> names;
+  while (!text.empty()) {
+    const size_t end = std::min(text.find(','), text.size());
+    if (end > 0) {
+      names.emplace_back(text.substr(0, end));
+    }
+    text.remove_prefix(std::min(end + 1, text.size()));
+  }
+  return names;
+}
+
+Result<ResourceAmounts> read_amounts(std::string_view text, std::string_view flag) {
+  ResourceAmounts amounts;
+  for (const std::string& each : read_names(text)) {
+    const size_t equals = std::min(each.find('='), each.size());
+    const std::string name = each.substr(0, equals);
+    const std::string value = equals == each.size() ? "1" : each.substr(equals + 1);
+    if (name == "memory" || name == "mem") {
+      const Result<uint64_t> bytes = read_bytes(value, flag);
+      RETURN_IF_ERROR(bytes);
+      amounts.memory = *bytes;
+      continue;
+    }
+    uint64_t count = 0;
+    if (name.empty() || !read_whole(std::string_view(value), count) || count == 0) {
+      return wrong_amount(flag, "a list such as cpu=2,memory=4g,gpu=1");
+    }
+    (name == "cpu" ? amounts.cpu : amounts.slots[name]) = count;
+  }
+  return amounts;
+}
+
+}  // namespace quorate::worker

@@ -1,0 +1,107 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "cli/client/node_discovery.h"
+
+#include <algorithm>
+#include <boost/json/parse.hpp>
+#include <boost/json/value_to.hpp>
+#include <utility>
+
+#include "cli/client/connection.h"
+
+namespace quorate::client {
+namespace {
+
+constexpr std::chrono::minutes kDiscoveryInterval(1);
+// The timeout for fetching the list of nodes. It is short because the caller's own request has to
+// wait for the fetch.
+constexpr Duration kStatusTimeout = Duration::seconds(1);
+
+struct ClusterNodes {
+  std::string cluster;  // its identity; empty if the node did not say it
+  std::vector<std::string> addresses;
+};
+
+ClusterNodes ask_for_nodes(const Options& options, const std::string& node) {
+  const SendAttempt attempt =
+      make_connection(options, node)
+          ->attempt({.target = "/cluster/status"}, std::min(kStatusTimeout, options.try_timeout));
+  boost::system::error_code error;
+  const boost::json::value body = boost::json::parse(attempt.answer.body, error);
+  const boost::json::value* const cluster = error ? nullptr : body.find_pointer("/cluster", error);
+  const boost::json::value* const nodes = error ? nullptr : body.find_pointer("/nodes", error);
+  ClusterNodes found;
+  if (cluster == nullptr || !cluster->is_string() || nodes == nullptr || !nodes->is_array()) {
+    return found;
+  }
+  found.cluster = cluster->get_string();
+  for (const boost::json::value& each : nodes->get_array()) {
+    const boost::json::value* const http = each.find_pointer("/http", error);
+    if (http != nullptr && http->is_string() && !http->get_string().empty()) {
+      found.addresses.emplace_back(http->get_string());
+    }
+  }
+  return found;
+}
+
+}  // namespace
+
+std::string ClusterIdentity::wanted() {
+  const std::lock_guard lock(mutex_);
+  return cluster_.empty() ? "any" : cluster_;
+}
+
+void ClusterIdentity::learn(const Options& options, const std::string& node,
+                            std::string_view cluster) {
+  if (cluster.empty() ||
+      std::find(options.nodes.begin(), options.nodes.end(), node) == options.nodes.end()) {
+    return;
+  }
+  const std::lock_guard lock(mutex_);
+  said_[node] = cluster;
+  const auto agree = static_cast<size_t>(
+      std::count_if(said_.begin(), said_.end(),
+                    [cluster](const auto& response) { return response.second == cluster; }));
+  if (cluster_.empty() || 2 * agree > options.nodes.size()) {
+    cluster_ = cluster;
+  }
+}
+
+void NodeDiscovery::learn(const Options& options, const std::string& node) {
+  {
+    const std::lock_guard lock(mutex_);
+    if (Clock::now() < learn_at_) {
+      return;
+    }
+    learn_at_ = Clock::now() + kDiscoveryInterval;
+  }
+  ClusterNodes found = ask_for_nodes(options, node);
+  std::erase_if(found.addresses, [&options](const std::string& address) {
+    return std::find(options.nodes.begin(), options.nodes.end(), address) != options.nodes.end();
+  });
+  if (!found.cluster.empty()) {
+    const std::lock_guard lock(mutex_);
+    cluster_ = std::move(found.cluster);
+    addresses_ = std::move(found.addresses);
+  }
+}
+
+std::string NodeDiscovery::next(const Options& options) {
+  std::string address;
+  std::string cluster;
+  {
+    const std::lock_guard lock(mutex_);
+    if (addresses_.empty()) {
+      return {};
+    }
+    address = addresses_[position_++ % addresses_.size()];
+    cluster = cluster_;
+  }
+  // Check that the node at this address belongs to the same cluster. From the client's machine, an
+  // advertised address such as 127.0.0.1:8001 may lead to another cluster.
+  if (ask_for_nodes(options, address).cluster == cluster) {
+    return address;
+  }
+  return {};
+}
+
+}  // namespace quorate::client

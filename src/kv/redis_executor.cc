@@ -1,0 +1,1024 @@
+// SPDX-License-Identifier: Apache-2.0
+// RedisExecutor and RedisStore. This file runs Redis commands, and implements the store that they
+// work on. Most writes run on every replica. Scripts run "speculatively": only the leader runs
+// them, then undoes their writes and proposes those writes to Raft. The file also does the leader's
+// background work: freeing the elements of deleted collections, undoing blocking pops that were not
+// acknowledged, removing the subscriptions of dead nodes, and evicting keys.
+#include "kv/redis_executor.h"
+
+#include <algorithm>
+#include <map>
+#include <set>
+#include <utility>
+
+#include "base/mutant.h"
+#include "base/prng.h"
+#include "base/shrink.h"
+#include "kv/key_commands.h"
+#include "redis/messages.h"
+#include "verb/bytes.h"
+#include "verb/call.h"
+
+namespace quorate::kv {
+namespace {
+
+// A batch of pipelined commands (a RedisBatch) stops early once its replies exceed this size. The
+// client's node then sends the remaining commands in a new batch.
+constexpr size_t kPipelineReplyBytes = 1024 * 1024;
+// A speculative command, such as a script, runs only on the leader. The leader records the writes
+// and replies, and proposes them as a single command. This limit on their total size keeps that
+// command below the maximum size of a request.
+constexpr size_t kSpeculationBytesMax = limits::kRequestBytesMax - 256 * 1024;
+// A buffer that has grown beyond this is not kept for the next command.
+constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
+// A batch of pipelined commands stops early once it has done as much work as copying this many
+// bytes. The remaining commands need a new request, which an overloaded node can reject.
+constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
+// These two divisors limit how long it takes to apply one log entry. A batch of pipelined commands
+// stops early once it has used 1/64 of a command's work limit (Budget::steps). Once a whole log
+// entry has used 1/16 of that limit, its remaining batches are rejected as overloaded.
+constexpr uint64_t kPipelineStepsDivisor = 64;
+constexpr uint64_t kEntryStepsDivisor = 16;
+// The cost of one change to the table, in steps of redis::WorkBudget. It includes the cost of a
+// possible rollback. In a large table, the change and the rollback each cause several CPU cache
+// misses.
+constexpr uint64_t kStepsPerChange = 14;
+// Each record counts this many bytes against a command's memory budget, in addition to its key and
+// value. A constant is used because the real overhead differs between replicas.
+constexpr uint64_t kRecordOverheadBytes = 32;
+
+void reuse(std::string& buffer) {
+  buffer.clear();
+  if (buffer.capacity() > kKeptBufferBytes) {
+    shrink_to_fit(buffer);
+  }
+}
+
+// Returns false for the commands that change keyspace settings or index definitions, which UndoLog
+// cannot roll back. The leader runs a batch with scripts ahead of the log and then rolls it back,
+// so it must skip these commands. A script that follows one of them is therefore run on a different
+// state than the replicas will have. replay() detects this by comparing digests, and the script is
+// retried.
+bool can_be_undone(const Command& command) {
+  return !std::holds_alternative<SetKeyspace>(command) &&
+         !std::holds_alternative<SetCompression>(command) &&
+         !std::holds_alternative<DropKeyspace>(command) &&
+         !std::holds_alternative<Cleanup>(command) &&
+         !std::holds_alternative<CreateIndex>(command) &&
+         !std::holds_alternative<DropIndex>(command);
+}
+
+Answer answer_of(Result<BatchResult> ran) {
+  if (!ran.ok()) {
+    return ran.status();
+  }
+  return std::move(*ran);
+}
+
+// Stops a speculatively executed script as soon as its recorded writes (`effects`) are too large
+// for one Raft proposal. A running script calls its Yielder periodically. This class first passes
+// each such call on to `outer`, which lets the event loop run.
+class SpeculationYielder final : public Yielder {
+ public:
+  SpeculationYielder(Yielder* outer, const std::string& effects)
+      : outer_(outer), effects_(effects) {}
+  bool maybe_yield() override {
+    return (outer_ == nullptr || outer_->maybe_yield()) && effects_.size() <= kSpeculationBytesMax;
+  }
+
+ private:
+  Yielder* const outer_;
+  const std::string& effects_;
+};
+
+// True if a key that was missing at the time of WATCH may have been created and deleted again
+// since. EXEC must fail in that case. The table has no trace of such a key, so this searches the
+// replica's history of recent changes. If the history does not reach back far enough, it returns
+// true, and the client retries its transaction.
+bool may_have_come_and_gone(const RedisBatch& run, const ChangeHistory& history) {
+  std::map<std::pair<KeyspaceId, std::string_view>, Revision> absent;
+  Revision first = history.end();
+  for (const RedisBatch::WatchedKey& watched : run.watched) {
+    if (watched.modified.none()) {
+      const KeyspaceId keyspace = keyspace_of(run.keyspace, watched.db);
+      absent.try_emplace({keyspace, watched.key}, watched.since);
+      first = std::min(first, watched.since);
+    }
+  }
+  if (first == history.end()) {
+    return false;
+  }
+  if (first < history.begin()) {
+    return true;
+  }
+  bool is_found = false;
+  history.visit(first, [&](const ChangeHistory::Entry& entry) {
+    const auto watched = absent.find({entry.keyspace, entry.change.key});
+    // Ignore expirations. A key that was past its TTL at the time of WATCH already counted as
+    // missing, so its later removal is not a change.
+    const Change::Kind kind = entry.change.kind;
+    is_found = (kind == Change::Kind::kPut || kind == Change::Kind::kDelete) &&
+               watched != absent.end() && entry.change.revision > watched->second;
+    return !is_found;
+  });
+  return is_found;
+}
+
+void configure_session(const RedisBatch& run, redis::Session& session) {
+  session.db = run.db;
+  session.level = run.level;
+  session.seed = run.seed;
+  session.may_block = run.kind == RedisBatch::Kind::kBlocking;
+}
+
+}  // namespace
+
+ExecutionMode RedisExecutor::effort_of(std::string_view command) {
+  size_t position = 0;
+  if (command.size() >= 2) {
+    position = static_cast<uint8_t>(command.front()) & verb_tag::kPositionMask;
+  }
+  if (position == position_of<RedisBatch, Command>()) {
+    // The byte after the tag is RedisBatch::is_speculative, so the command need not be decoded.
+    return command[1] != 0 ? ExecutionMode::kSpeculative : ExecutionMode::kLong;
+  }
+  if (position == position_of<Fenced, Command>()) {
+    const Result<Command> decoded = decode_command(command);
+    const RedisBatch* const run = decoded.ok() ? run_of(*decoded) : nullptr;
+    if (run != nullptr && run->is_speculative) {
+      return ExecutionMode::kSpeculative;
+    }
+    return ExecutionMode::kLong;
+  }
+  const bool may_yield = command.size() >= SecondaryIndexes::kLargeDocumentBytes ||
+                         position == position_of<AcknowledgePops, Command>() ||
+                         position == position_of<PutMany, Command>() ||
+                         position == position_of<DeleteRange, Command>() ||
+                         position == position_of<ExpireDue, Command>();
+  return may_yield ? ExecutionMode::kLong : ExecutionMode::kShort;
+}
+
+redis::Outcome RedisExecutor::read(const RedisBatch& run, redis::Arguments words, Stamp now,
+                                   redis::Reply& reply, redis::LookupCounters& lookups) {
+  const RedisStore view(*this, run.keyspace, now);
+  redis::Session session{.view = view,
+                         .access = run.access,
+                         .now = now,
+                         .db = run.db,
+                         .level = run.level,
+                         .seed = run.seed,
+                         .steps_max = limits::kRedisReadStepsMax};
+  const redis::Outcome outcome = redis::execute(session, words, reply);
+  if (outcome == redis::Outcome::kDone) {
+    lookups += session.lookups;
+  }
+  return outcome;
+}
+
+// ---- runs ---------------------------------------------------------------------------------------
+
+Answer RedisExecutor::run_query(const RedisBatch& query, Stamp now) {
+  if (query.level > state::kFormatLevel) {
+    return Status(Code::kUnavailable, "this replica runs an older release than the cluster");
+  }
+  if (query.kind == RedisBatch::Kind::kEffects) {
+    return Status(Code::kInvalidArgument, "the effects of a script cannot be sent as a query");
+  }
+  const RedisStore view(*this, query.keyspace, now);
+  redis::Session session{
+      .view = view, .access = query.access, .now = now, .steps_max = limits::kRedisReadStepsMax};
+  return answer_of(perform(query, session));
+}
+
+Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context) {
+  if (is_entry_full() || (keys_.spaces().is_eviction_behind() &&
+                          command.kind != RedisBatch::Kind::kEffects && command.may_grow())) {
+    return Status(Reason::kOverloaded);
+  }
+  yielder_ = context.yielder;
+  if (command.kind == RedisBatch::Kind::kEffects) {
+    return replay(command, context);
+  }
+  const bool is_speculative = log_.is_speculating() && command.is_speculative;
+  digest_ = keys_.digest();
+  RETURN_IF_ERROR(keys_.spaces().check_lives(command.keyspace));
+  RedisStore store(*this, command.keyspace, context.at, &command);
+  redis::Session session{.view = store,
+                         .store = &store,
+                         .access = command.access,
+                         .now = context.at,
+                         .yielder = context.yielder,
+                         .steps_max = budget_.steps,
+                         .memory_bytes_max = budget_.memory_bytes,
+                         .is_clock_skewed = command.is_clock_skewed};
+  const bool is_atomic = command.kind == RedisBatch::Kind::kAtomic;
+  if (!is_speculative && !is_atomic) {
+    Result<BatchResult> ran = perform(command, session);
+    keys_.add_steps(session.steps);
+    return answer_of(std::move(ran));
+  }
+  SpeculationYielder yielder(context.yielder, effects_);
+  if (is_speculative) {
+    if (interpreter_ == nullptr && make_interpreter_ != nullptr) {
+      interpreter_ = make_interpreter_();
+    }
+    session.yielder = &yielder;
+    session.interpreter = interpreter_.get();
+    session.effects = &effects_;
+  }
+  // A transaction uses store.begin(), so that the quota is checked once, at its commit. Pipelined
+  // commands each check the quota themselves, so they only need a savepoint for a rollback.
+  if (is_atomic) {
+    store.begin();
+  } else {
+    undo_.begin();
+  }
+  Result<BatchResult> ran = perform(command, session);
+  keys_.add_steps(session.steps);
+  Status refusal = ran.status();
+  if (ran.ok() &&
+      (ran->end == BatchResult::Outcome::kDone || ran->end == BatchResult::Outcome::kBlocked)) {
+    if (is_atomic) {
+      refusal = store.commit();
+    } else {
+      undo_.end();
+    }
+    if (refusal.ok()) {
+      // Report the commands that scripts have called, for the audit log and for INFO.
+      ran->destructive = std::move(session.destructive);
+      ran->script_calls = std::move(session.script_calls);
+      return std::move(*ran);
+    }
+  }
+  undo_.undo(yielder_);
+  effects_.clear();
+  if (!refusal.ok()) {
+    return refusal.saying(refusal.message() + "; the transaction was undone");
+  }
+  return is_speculative && interpreter_ == nullptr
+             ? Status(Code::kInvalidArgument, "this node cannot run scripts")
+             : Status(
+                   Code::kTooLarge,
+                   "the transaction was stopped, took too long or changed too much; it was undone");
+}
+
+bool RedisExecutor::is_entry_full() const {
+  return keys_.steps() > budget_.steps / kEntryStepsDivisor;
+}
+
+uint64_t RedisExecutor::decompressed_by_compares(const RedisBatch& run, Stamp now) const {
+  uint64_t bytes = 0;
+  for (const Compare& compare : run.compares) {
+    const KeyRecord record = keys_.read(keyspace_of(run.keyspace, run.db), compare.key, now);
+    if (compare.what == Compare::Property::kValue && record.is_packed) {
+      bytes += record.item.value_bytes;
+    }
+  }
+  return bytes;
+}
+
+bool RedisExecutor::conditions_hold(const RedisBatch& run, Stamp now) const {
+  const auto is_unchanged = [&](const RedisBatch::WatchedKey& watched) {
+    const Item item = keys_.read(keyspace_of(run.keyspace, watched.db), watched.key, now).item;
+    return item.modified == watched.modified && item.ends() == watched.ends;
+  };
+  const auto holds = [&](const Compare& compare) {
+    return kv::holds(keys_, compare, keyspace_of(run.keyspace, run.db), now);
+  };
+  return std::all_of(run.watched.begin(), run.watched.end(), is_unchanged) &&
+         std::all_of(run.compares.begin(), run.compares.end(), holds);
+}
+
+// Runs the commands of `run`. To detect a watched key that was created and deleted again, the WATCH
+// check needs the history of recent changes, which differs between replicas. So it uses the history
+// only if this replica alone runs the commands: in a read, or when the leader runs them first and
+// replicates only their writes.
+Result<BatchResult> RedisExecutor::perform(const RedisBatch& run, redis::Session& session) {
+  reuse(replies_);
+  redis::Reply reply(replies_, run.is_resp3 ? 3 : 2, limits::kRedisReplyBytesMax);
+  configure_session(run, session);
+  has_unacked_pop_ = false;
+  const uint64_t decompressed_bytes = decompressed_by_compares(run, session.now);
+  if (decompressed_bytes > limits::kKvWorkBytesMax) {
+    return Status(Code::kTooLarge, "the conditions compare more than 64 MiB of compressed values");
+  }
+  session.steps += decompressed_bytes / kWorkPerStep;
+  // `is_only_here` means that no other replica runs these commands, so WATCH may use the history.
+  const bool is_only_here = session.store == nullptr || session.effects != nullptr;
+  BatchResult ran{.held = conditions_hold(run, session.now) &&
+                          !(is_only_here && may_have_come_and_gone(run, keys_.log().history()))};
+  if (session.store != nullptr) {
+    ran.first_revision = log_.revision().next();
+  }
+  const bool is_atomic = run.kind == RedisBatch::Kind::kAtomic;
+  const uint64_t work_max =
+      keys_.work() + (is_atomic ? limits::kKvWorkBytesMax : kPipelineWorkBytes);
+  const uint64_t bytes_max = keys_.table().bytes() + kPipelineWorkBytes;
+  for (Reader reader(ran.held ? run.commands : run.otherwise);
+       redis::read_command(reader, words_);) {
+    if (keys_.work() > work_max) {
+      if (is_atomic) {
+        ran.end = BatchResult::Outcome::kTooLong;
+      }
+      break;
+    }
+    if (!is_atomic && session.store != nullptr) {
+      if (session.steps + session.lua_steps > budget_.steps / kPipelineStepsDivisor ||
+          keys_.table().bytes() > bytes_max) {
+        break;
+      }
+      // Reset the work limit for each pipelined command, so that batching cannot make it fail.
+      session.steps_max = session.steps + budget_.steps;
+      session.changed_bytes = 0;
+    }
+    const size_t begin = replies_.size();
+    const redis::Outcome outcome = step(session, reply);
+    if (Status limit = std::exchange(session.limit, {}); is_atomic && !limit.ok()) {
+      return limit;
+    }
+    const bool is_stopped = outcome == redis::Outcome::kStopped;
+    if (outcome != redis::Outcome::kDone && (is_atomic || !is_stopped)) {
+      ran.end = outcome == redis::Outcome::kWrites ? BatchResult::Outcome::kWrites
+                                                   : BatchResult::Outcome::kTooLong;
+      if (is_atomic) {
+        return BatchResult{.end = ran.end, .db = run.db};
+      }
+      break;
+    }
+    ran.sizes.push_back(replies_.size() - begin);
+    if (!is_atomic &&
+        (is_stopped || reply.weight() + (session.effects == nullptr ? 0 : effects_.size()) >
+                           kPipelineReplyBytes)) {
+      break;
+    }
+  }
+  if (session.blocked.has_value() && !replies_.starts_with('-')) {
+    describe_wait(*session.blocked, ran);
+  }
+  ran.db = session.db;
+  ran.revision = log_.revision();
+  ran.replies = replies_;
+  ran.has_unacked_pop = has_unacked_pop_;
+  ran.lookups = session.lookups;
+  return ran;
+}
+
+void RedisExecutor::describe_wait(const redis::BlockedResult& blocked, BatchResult& ran) {
+  again_.clear();
+  if (const std::vector<std::string>& again = blocked.again; !again.empty()) {
+    redis::append_command(std::vector<std::string_view>(again.begin(), again.end()), again_);
+  }
+  ran.end = BatchResult::Outcome::kBlocked;
+  ran.timeout_millis = static_cast<uint64_t>(blocked.timeout_millis);
+  ran.again = again_;
+}
+
+// Runs the Redis command in words_. If only the leader runs it, as with a script, its writes and
+// its reply are replicated afterwards, and must fit into one Raft proposal. Their size is only
+// known afterwards, so the command is undone if they turn out too large.
+redis::Outcome RedisExecutor::step(redis::Session& session, redis::Reply& reply) {
+  if (session.effects == nullptr) {
+    return redis::execute(session, words_, reply);
+  }
+  const redis::Reply::Savepoint mark = reply.mark();
+  const size_t effects = effects_.size();
+  const redis::Db effects_db = session.effects_db;
+  undo_.begin();
+  const redis::Outcome outcome = redis::execute(session, words_, reply);
+  if (effects_.size() + replies_.size() <= kSpeculationBytesMax) {
+    undo_.end();
+    return outcome;
+  }
+  undo_.undo(yielder_);
+  effects_.resize(effects);
+  session.effects_db = effects_db;
+  reply.return_to(mark);
+  reply.error("TOOLARGE the changes and the response have more than 15 MiB; nothing was changed");
+  return redis::Outcome::kStopped;
+}
+
+// Only the leader runs a script, and it logs the script's writes and answer. Each replica calls
+// this function to apply those writes and return that answer. The writes are only valid for the
+// state and the timestamp that the leader used, so they are refused if either differs.
+Answer RedisExecutor::replay(const RedisBatch& effects, const ApplyContext& context) {
+  const bool is_same = effects.digest == keys_.digest() && effects.at == context.at;
+  if (!is_same) {
+    return Status(Code::kUnavailable,
+                  "the data changed after the command was executed speculatively; try again");
+  }
+  RedisStore store(*this, effects.keyspace, context.at);  // the leader has checked the quota
+  redis::Session session{.view = store,
+                         .store = &store,
+                         .access = effects.access,
+                         .now = context.at,
+                         .level = effects.level,
+                         .yielder = context.yielder};
+  run_quietly(session, effects.commands);
+  return kv::decode_answer(effects.answer);
+}
+
+void RedisExecutor::run_quietly(redis::Session& session, std::string_view commands) {
+  redis::Outcome outcome = redis::Outcome::kDone;
+  for (Reader reader(commands);
+       outcome == redis::Outcome::kDone && redis::read_command(reader, words_);) {
+    replies_.clear();
+    redis::Reply reply(replies_, 2);
+    outcome = redis::execute(session, words_, reply);
+    session.limit = {};
+  }
+  keys_.add_steps(session.steps);
+}
+
+// ---- speculative execution ----------------------------------------------------------------------
+
+void RedisExecutor::begin_speculation() {
+  ASSERT(undo_.is_idle());
+  undo_.begin();
+  log_.set_speculating(true);
+}
+
+void RedisExecutor::speculate(std::string_view bytes, const ApplyContext& context,
+                              SpeculationResult& result,
+                              const std::function<Answer(const Command&)>& apply) {
+  const Result<Command> command = decode_command(bytes);
+  if (effort_of(bytes) != ExecutionMode::kSpeculative) {
+    // The leader is running a batch ahead of the log, to record the writes of its scripts. This
+    // command is logged as it is, but apply it too, so that later scripts see its changes.
+    if (command.ok() && can_be_undone(*command)) {
+      (void)apply(*command);
+    }
+    return;
+  }
+  const uint64_t before = digest_ = keys_.digest();
+  reuse(effects_);
+  const Answer answer = command.ok() ? apply(*command) : Answer(command.status());
+  result = {.changes = keys_.digest() != before};
+  kv::encode(answer, result.answer);
+  RedisBatch effects{.kind = RedisBatch::Kind::kEffects,
+                     .commands = effects_,
+                     .digest = digest_,
+                     .at = context.at,
+                     .answer = result.answer};
+  if (command.ok()) {
+    const auto* const fenced = std::get_if<Fenced>(&*command);
+    effects.keyspace = run_of(*command)->keyspace;
+    effects.level = run_of(*command)->level;
+    if (fenced != nullptr && result.changes) {
+      begin_fenced(fenced->fence, result.command);
+    }
+  }
+  kv::encode(effects, result.command);
+}
+
+void RedisExecutor::end_speculation(Yielder* yielder) {
+  yielder_ = yielder;
+  undo_.undo(yielder_);
+  log_.set_speculating(false);
+  keys_.end_entry();  // speculative work must not count against the entry's limit
+}
+
+// ---- the store ----------------------------------------------------------------------------------
+
+RedisStore::OwnKeyHandle::OwnKeyHandle(RedisStore& store, redis::Address at)
+    : KeyHandle(keyspace_of(store.parent_, at.db), at.key) {
+  name = key.view().substr(key.prefix().size());
+  store.keys_.find(*this, store.now_);
+}
+
+redis::Key RedisStore::find(redis::Address at, bool with_value) const {
+  const KeyRecord record = keys_.read(keyspace_of(parent_, at.db), at.key, now_);
+  redis::Key key = record.item.as_redis_key();
+  key.fields_expire = record.fields_expire;
+  if (!record.is_packed) {
+    key.value = record.stored;
+  } else {
+    key.value = with_value ? opened(record, part_.unpacked_).value : "";
+    key.was_decompressed = with_value;
+  }
+  return key;
+}
+
+// Returns the key's LFU counter, capped at UINT8_MAX - 1. Returns UINT8_MAX if the key is missing
+// or has expired. The lookup does not count as an access for LRU or LFU.
+uint8_t RedisStore::frequency_of(redis::Address at) const {
+  const TableKey key(keyspace_of(parent_, at.db), RecordKind::kKey, at.key);
+  if (!live_record(keys_.table(), key, now_).item.found()) {
+    return UINT8_MAX;
+  }
+  return std::min<uint8_t>(part_.rows_.eviction().frequency_of(key.view(), now_), UINT8_MAX - 1);
+}
+
+std::string RedisStore::keys_prefix(redis::Db db) const {
+  return std::string(TableKey(keyspace_of(parent_, db), RecordKind::kKey, {}).view());
+}
+
+Status RedisStore::put(redis::Address at, const redis::Key& key) {
+  part_.copied_.assign(key.value);
+  OwnKeyHandle handle(*this, at);
+  if (key.type == redis::Type::kString && !keys_.indexes().empty()) {
+    RETURN_IF_ERROR(
+        keys_.indexes().check_unique(handle.keyspace, handle.name, part_.copied_, now_));
+  }
+  keys_.write(handle, part_.copied_, key.expires, key.type, key.fields_expire);
+  return Status::success();
+}
+
+void RedisStore::remove(redis::Address at, bool keeps_rows) {
+  OwnKeyHandle handle(*this, at);
+  keys_.remove(handle, Change::Kind::kDelete, keeps_rows);
+}
+
+void RedisStore::expire(redis::Address at, Stamp expires) {
+  OwnKeyHandle handle(*this, at);
+  keys_.touch(handle, expires);
+}
+
+void RedisStore::put_row(const Table::LookupHint& place, std::string_view value) {
+  part_.log_.note_row();
+  written_bytes_ += value.size();
+  part_.rows_.put(place, part_.copied_.assign(value));
+}
+
+void RedisStore::erase_row(const Table::LookupHint& place) {
+  part_.log_.note_row();
+  part_.rows_.erase(place);
+}
+
+void RedisStore::emit(std::string_view channel, std::string_view message, bool is_sharded) {
+  written_bytes_ += channel.size() + message.size();
+  part_.log_.bump_wake_count();
+  part_.log_.note(parent_,
+                  {.kind = is_sharded ? Change::Kind::kShardMessage : Change::Kind::kMessage,
+                   .key = channel,
+                   .value = message});
+}
+
+void RedisStore::add_unacked_pop(redis::Db db, std::string_view command) {
+  if (run_ != nullptr && !run_->pop_id.empty()) {
+    part_.add_unacked_pop(*run_, db, command);
+  }
+}
+
+void RedisStore::begin() {
+  if (depth_++ == 0) {
+    if (has_quota()) {
+      used_before_ = keys_.spaces().against_quota(parent_);
+    } else {
+      used_before_ = UsageDelta();
+    }
+    drains_.reset();
+    nominal_bytes_before_ = nominal_bytes(keys_.table());
+    table_memory_bytes_before_ = table_memory_bytes();
+    journal_bytes_before_ = part_.undo_.journal().bytes();
+  }
+  part_.undo_.begin();
+  collected_work_ = work();
+}
+
+void RedisStore::undo() {
+  --depth_;
+  part_.undo_.undo(part_.yielder_);
+  collected_work_ = work();
+}
+
+RedisStore::WriteCost RedisStore::collect_cost() {
+  const uint64_t before = std::exchange(collected_work_, work());
+  const uint64_t growth =
+      std::max(table_memory_bytes(), table_memory_bytes_before_) - table_memory_bytes_before_;
+  return {.steps = (collected_work_ - before) / kWorkPerStep,
+          .memory_bytes = part_.undo_.journal().bytes() - journal_bytes_before_ + growth};
+}
+
+// Returns the work done so far, which counts against a command's work limit. The number of table
+// changes is taken from the undo journal, because the journal also has the indirect ones, such as
+// index updates and the removal of expired keys.
+uint64_t RedisStore::work() const {
+  const UndoJournal& journal = part_.undo_.journal();
+  return journal.size() * kStepsPerChange * kWorkPerStep + journal.bytes() + keys_.work() +
+         written_bytes_;
+}
+
+uint64_t RedisStore::table_memory_bytes() const {
+  return keys_.table().bytes() + keys_.table().size() * kRecordOverheadBytes;
+}
+
+// Only the outermost commit checks the quota, so it applies to the net growth of a whole script or
+// transaction. If single commands were rejected, a script could pop a job from one list and then
+// fail to push it to another.
+Status RedisStore::commit() {
+  if (depth_ == 1 && run_ != nullptr) {
+    RETURN_IF_ERROR(check_growth());
+  }
+  --depth_;
+  part_.undo_.end();
+  return Status::success();
+}
+
+Status RedisStore::check_growth() const {
+  const UsageDelta used = has_quota() ? keys_.spaces().against_quota(parent_) : UsageDelta();
+  const int64_t bytes = used.bytes - used_before_.bytes;
+  const bool drains = drains_.value_or(false);
+  if (bytes > 0 && (run_->growth == RedisBatch::GrowthPolicy::kNone ||
+                    (run_->growth == RedisBatch::GrowthPolicy::kToDrain && !drains))) {
+    return Status(Code::kQuotaExceeded, std::string(row_of(Reason::kShortOfMemory).message),
+                  Reason::kShortOfMemory);
+  }
+  if (const bool has_more_keys = used.keys > used_before_.keys; has_more_keys || bytes > 0) {
+    RETURN_IF_ERROR(keys_.check_room(parent_, has_more_keys ? 1 : 0, bytes, now_, true));
+  }
+  // Pops, XREADGROUP and EXPIRE add a little data, but must still succeed when the Raft group has
+  // reached its size limit. So they may exceed that limit by 1/16.
+  const uint64_t bytes_max = kNominalBytesMax + (drains ? kNominalBytesMax / 16 : 0);
+  if (nominal_bytes(keys_.table()) > std::max(nominal_bytes_before_, bytes_max)) {
+    return group_is_full();
+  }
+  return Status::success();
+}
+
+// The rest of this file is background work that the leader proposes: freeing the elements of
+// deleted collections, putting back popped elements whose delivery to a client was not confirmed,
+// removing the subscriptions of dead nodes, and evicting keys.
+namespace {
+
+constexpr Duration kUnackedPopTimeout = Duration::seconds(10);
+// Number of keys that the leader samples for each key that it evicts.
+constexpr uint64_t kSamples = 5;
+// How long a request to evict keys (SetEvictionTarget) stays in effect. A node that is still over
+// its memory limit repeats the request well within this time, so eviction stops soon after the last
+// request.
+constexpr Duration kGoalLifetime = Duration::seconds(1);
+// How much the group's data may still grow during eviction before writers must wait. It is enough
+// for a few full batches of writes.
+constexpr uint64_t kGoalSlackBytes = 4 * limits::kBatchBytesTarget;
+constexpr Duration kEvictionRetryPause = Duration::millis(20);
+
+// Draws candidates for eviction from one database.
+class VictimSampler {
+ public:
+  struct Victim {
+    std::string_view name = {};  // empty if there is none
+    int64_t worth = INT64_MAX;   // the key with the lowest worth is evicted
+    uint64_t quota_bytes = 0;
+    uint64_t nominal_bytes = 0;
+  };
+
+  VictimSampler(const Keys& keys, const Eviction& eviction, KeyspaceId database, Stamp now)
+      : keys_(keys),
+        eviction_(eviction),
+        policy_(eviction.policies().at(parent_keyspace(database))),
+        is_volatile_(policy_.starts_with("volatile")),
+        // Under a volatile-* policy, sample from the expiry queue if it is smaller than the
+        // database. If few keys have a TTL, a sample of all keys would rarely include one.
+        draws_from_due_(is_volatile_ && keys.due().size() < keys.spaces().usage(database).keys),
+        prefix_(TableKey(database, RecordKind::kKey, {}).view()),
+        end_(prefix_end(prefix_)),
+        now_(now) {}
+
+  // Samples a few keys, and returns the best one to evict. No key is returned twice.
+  Victim next(uint64_t& random) {
+    Victim best;
+    for (uint64_t sample = 0; sample < kSamples; ++sample) {
+      const Table::Cursor any = draw(++random);
+      if (!any.key().starts_with(prefix_)) {
+        continue;
+      }
+      const KeyRecord record = key_record_of(any.record());
+      const std::string_view name = any.key().substr(prefix_.size());
+      if ((is_volatile_ && record.item.expires == Stamp::never()) || chosen_.contains(name)) {
+        continue;
+      }
+      if (const int64_t worth = worth_of(any.key(), record.item); worth < best.worth) {
+        best = {
+            name, worth, name.size() + record.item.value_bytes,
+            any.key().size() + any.record().size() + head_of(record).bytes + kNominalOverheadBytes};
+      }
+    }
+    chosen_.insert(best.name);
+    return best;
+  }
+
+ private:
+  [[nodiscard]] Table::Cursor draw(uint64_t random) const {
+    if (draws_from_due_) {
+      return keys_.table().at_or_after(keys_.due().item_at(mix64(random) % keys_.due().size()));
+    }
+    return keys_.table().any_between(prefix_, end_, random);
+  }
+
+  [[nodiscard]] int64_t worth_of(std::string_view table_key, const Item& item) const {
+    if (policy_.ends_with("ttl")) {
+      return item.expires.micros();
+    }
+    if (policy_.ends_with("random")) {
+      return 0;
+    }
+    // Among keys of the same frequency, LFU evicts the least recently used one.
+    int64_t frequency = 0;
+    if (policy_.ends_with("lfu")) {
+      frequency = eviction_.frequency_of(table_key, now_);
+    }
+    return (frequency << 32) - eviction_.age_of(table_key, now_);
+  }
+
+  const Keys& keys_;
+  const Eviction& eviction_;
+  const std::string_view policy_;
+  const bool is_volatile_;
+  const bool draws_from_due_;
+  const std::string prefix_;
+  const std::string end_;
+  const Stamp now_;
+  std::set<std::string_view> chosen_;
+};
+
+uint64_t seed_at(Revision revision, Stamp now) {
+  return mix64(revision.value() + static_cast<uint64_t>(now.micros()));
+}
+
+}  // namespace
+
+Answer RedisExecutor::run(const SweepDeleted& command, const ApplyContext&) {
+  return AdminResult{rows_.sweep(std::min<uint64_t>(command.limit, limits::kExpireItemsMax))};
+}
+
+// ---- unacknowledged pops ------------------------------------------------------------------------
+
+void RedisExecutor::add_unacked_pop(const RedisBatch& run, redis::Db db, std::string_view command) {
+  if (redis::setting_of(RedisStore(*this, run.keyspace, {}), redis::kPopsSetting) == "once") {
+    return;
+  }
+  const Stamp end = Expiration::lasting(kUnackedPopTimeout).end(log_.at(), {});
+  rows_.add_unacked_pop({end, run.keyspace, db, run.pop_id, command});
+  has_unacked_pop_ = true;
+}
+
+Answer RedisExecutor::run(const AcknowledgePops& command, const ApplyContext& context) {
+  std::string record;
+  for (const std::string_view pop_id : command.pop_ids) {
+    if (command.gives_back && is_entry_full()) {
+      break;  // The remaining pops time out later, and the leader then puts their elements back.
+    }
+    RedisRows::UnackedPop unacked;
+    if (rows_.remove_unacked_pop(pop_id, record, unacked) && command.gives_back &&
+        !MUTANT(holds_are_not_given_back)) {
+      give_back(unacked, context);
+    }
+  }
+  return AdminResult{command.pop_ids.size()};
+}
+
+// If the delivery of a blocking pop to its client is not confirmed in time, this function puts the
+// element back, even if that exceeds the quota. If the key has been overwritten with another type
+// in the meantime, the element is dropped. The overwrite would also have destroyed it if it had
+// never been popped.
+void RedisExecutor::give_back(const RedisRows::UnackedPop& unacked, const ApplyContext& context) {
+  if (keys_.spaces().check_room(unacked.keyspace, 0, 0).code() == Code::kNotFound) {
+    return;  // the keyspace was dropped
+  }
+  yielder_ = context.yielder;
+  RedisStore store(*this, unacked.keyspace, context.at);
+  const redis::Access access;
+  redis::Session session{.view = store,
+                         .store = &store,
+                         .access = access,
+                         .now = context.at,
+                         .db = unacked.db,
+                         .yielder = context.yielder};
+  run_quietly(session, unacked.command);
+}
+
+// ---- listeners ----------------------------------------------------------------------------------
+
+Answer RedisExecutor::run(const DropSubscriptions& command, const ApplyContext&) {
+  const uint64_t count = rows_.unsubscribe(command.listener);
+  if (count > 0) {
+    log_.bump_wake_count();
+    log_.note({}, {.kind = Change::Kind::kForgotten, .version = command.listener});
+  }
+  return AdminResult{count};
+}
+
+uint64_t RedisExecutor::publish(redis::Event event, std::string_view name,
+                                const KeyHandle& handle) {
+  RedisStore store(*this, parent_keyspace(handle.keyspace), log_.at());
+  uint64_t steps = 0;
+  redis::notify(store, event, name, {db_of(handle.keyspace), handle.name},
+                [&steps](uint64_t more) { steps += more; });
+  return steps;
+}
+
+// ---- eviction -----------------------------------------------------------------------------------
+
+// A key is evicted even if it was written after the leader chose it: a cache may lose any key.
+Answer RedisExecutor::run(const Evict& command, const ApplyContext& context) {
+  AdminResult settled;
+  for (const std::string_view key : command.keys) {
+    if (keys_.must_stop()) {
+      break;
+    }
+    KeyHandle handle(command.keyspace, key);
+    keys_.find(handle, context.at);
+    const KeyspaceId parent = parent_keyspace(command.keyspace);
+    if (handle.item.found() &&
+        rows_.eviction().may_evict(parent, handle.item.expires == Stamp::never() ? 0 : 1)) {
+      keys_.remove(handle, Change::Kind::kDelete);
+      keys_.notify(redis::Event::kEvicted, "evicted", handle);
+      ++settled.steps;
+    }
+  }
+  if (!log_.is_speculating()) {
+    evicted_keys_ += settled.steps;
+  }
+  return settled;
+}
+
+Answer RedisExecutor::run(const SetEvictionTarget& command, const ApplyContext& context) {
+  std::optional<Eviction::TargetSize> goal = rows_.eviction().goal();
+  if (goal.has_value() && goal->end <= context.at) {
+    goal.reset();
+  }
+  if (command.target != SetEvictionTarget::kNoTarget) {
+    const uint64_t target =
+        std::min(command.target, goal.has_value() ? goal->target : kNominalBytesMax);
+    const uint64_t ceiling = std::max(nominal_bytes(keys_.table()), target) + kGoalSlackBytes;
+    goal = Eviction::TargetSize{
+        .target = target,
+        .ceiling = std::min(ceiling, goal.has_value() ? goal->ceiling : UINT64_MAX),
+        .end = Expiration::lasting(kGoalLifetime).end(context.at, {})};
+  }
+  rows_.store_goal(goal);
+  return AdminResult{};
+}
+
+uint64_t RedisExecutor::bytes_over_goal() const {
+  const std::optional<Eviction::TargetSize>& goal = rows_.eviction().goal();
+  const uint64_t bytes = nominal_bytes(keys_.table());
+  if (!goal.has_value() || bytes <= goal->target || keys_.spaces().evictable_bytes() == 0) {
+    return 0;
+  }
+  return bytes - goal->target;
+}
+
+bool RedisExecutor::must_evict(KeyspaceId parent) const {
+  const UsageDelta used = keys_.spaces().against_quota(parent);
+  return rows_.eviction().may_evict(parent, used.expiring) &&
+         keys_.spaces().is_over_quota(parent, used);
+}
+
+bool RedisExecutor::is_eviction_due() const {
+  return bytes_over_goal() > 0 ||
+         std::ranges::any_of(rows_.eviction().policies(),
+                             [this](const auto& it) { return must_evict(it.first); });
+}
+
+// Picks the keyspace to evict from, with a probability proportional to its evictable bytes.
+// REQUIRES: some keyspace has evictable keys.
+KeyspaceId RedisExecutor::choose_keyspace(uint64_t random) const {
+  uint64_t place = random % keys_.spaces().evictable_bytes();
+  for (auto policy = rows_.eviction().policies().begin();; ++policy) {
+    const uint64_t bytes = keys_.spaces().evictable_bytes(policy->first);
+    if (place < bytes) {
+      return policy->first;
+    }
+    place -= bytes;
+  }
+}
+
+// Picks the database to evict from, with a probability proportional to its evictable keys.
+// REQUIRES: the keyspace has evictable keys.
+KeyspaceId RedisExecutor::choose_database(KeyspaceId parent, uint64_t random) const {
+  const bool is_volatile = rows_.eviction().policies().at(parent).starts_with("volatile");
+  const UsageDelta used = keys_.spaces().against_quota(parent);
+  uint64_t place = random % static_cast<uint64_t>(is_volatile ? used.expiring : used.keys);
+  for (redis::Db db = 0;; ++db) {
+    const Usage usage = keys_.spaces().usage(keyspace_of(parent, db));
+    const uint64_t keys = is_volatile ? usage.expiring : usage.keys;
+    if (place < keys) {
+      return keyspace_of(parent, db);
+    }
+    place -= keys;
+  }
+}
+
+// Chooses keys to evict, and returns an encoded Evict command, or an empty string if it finds none.
+// It tries to free `excess` bytes and to bring the keyspace within its quota. The chosen keys go
+// through the log, because the LRU and LFU statistics differ between replicas.
+std::string RedisExecutor::choose_victims(KeyspaceId parent, uint64_t excess, Stamp now) const {
+  uint64_t random = mix64(seed_at(log_.revision(), now));
+  Evict evict{choose_database(parent, random)};
+  VictimSampler sampler(keys_, rows_.eviction(), evict.keyspace, now);
+  UsageDelta used = keys_.spaces().against_quota(parent);
+  // The attempts are bounded: under a volatile policy, a sample may contain no key with a TTL.
+  for (size_t left = limits::kExpireItemsMax;
+       left > 0 && (excess > 0 || keys_.spaces().is_over_quota(parent, used)); --left) {
+    if (const VictimSampler::Victim victim = sampler.next(random); !victim.name.empty()) {
+      evict.keys.push_back(victim.name);
+      used.keys -= 1;
+      used.bytes -= static_cast<int64_t>(victim.quota_bytes);
+      excess -= std::min(excess, victim.nominal_bytes);
+    }
+  }
+  std::string bytes;
+  if (!evict.keys.empty()) {
+    kv::encode(Command(std::move(evict)), bytes);
+  }
+  return bytes;
+}
+
+// ---- expired fields of hashes -------------------------------------------------------------------
+
+// Returns an encoded command that removes expired fields from hashes of one database, or an empty
+// string. It skips dropped keyspaces, whose hashes are about to be deleted anyway.
+std::string RedisExecutor::expire_fields_command(Stamp now) const {
+  constexpr size_t kHashesMax = 256;
+  std::optional<KeyspaceId> database;
+  std::string commands;
+  size_t seen = 0;
+  (void)keys_.fields_due().walk(now, [&](Stamp, std::string_view table_key) {
+    const TableKeyParts parts = parts_of(table_key);
+    if (database.value_or(parts.keyspace) == parts.keyspace &&
+        keys_.spaces().lives(parent_keyspace(parts.keyspace))) {
+      database = parts.keyspace;
+      redis::append_command(std::array{redis::kExpireFieldsCommand, parts.name}, commands);
+    }
+    return ++seen < kHashesMax;
+  });
+  std::string bytes;
+  if (database.has_value()) {
+    kv::encode(
+        RedisBatch{
+            .keyspace = parent_keyspace(*database), .db = db_of(*database), .commands = commands},
+        bytes);
+  }
+  return bytes;
+}
+
+// ---- scheduling of background work --------------------------------------------------------------
+
+// Returns the time at which due_step() should be called next. A node's Pub/Sub subscriptions are
+// removed when its heartbeats stop, but only due_step() has access to the times of the heartbeats.
+// So while any node has subscriptions, this returns "immediately", and due_step() computes how long
+// to wait.
+Stamp RedisExecutor::next_due() const {
+  const bool has_work = rows_.has_garbage() || !rows_.listeners().empty() || is_eviction_due();
+  const std::optional<Eviction::TargetSize>& goal = rows_.eviction().goal();
+  if (has_work) {
+    return Stamp();
+  }
+  return std::min({rows_.next_pop_expiry(), keys_.fields_due().next(),
+                   goal.has_value() ? goal->end : Stamp::never()});
+}
+
+ExpiryStep RedisExecutor::due_step(Stamp now, const HeartbeatView& heard,
+                                   uint64_t sweep_items) const {
+  ExpiryStep step{.pause = std::min(rows_.next_pop_expiry(), now + kListenerSilenceMax) - now};
+  AcknowledgePops release{.pop_ids = rows_.expired_pop_ids(now), .gives_back = true};
+  if (!release.pop_ids.empty()) {
+    kv::encode(Command(std::move(release)), step.command);
+    return step;
+  }
+  for (const auto& [listener, known] : rows_.listeners()) {
+    const Duration silence = heard.silence_of(ServiceId::kKv, std::to_string(listener));
+    const Duration left = kListenerSilenceMax - std::min(silence, now - known.subscribed_at);
+    if (left <= Duration()) {
+      kv::encode(Command(DropSubscriptions{listener}), step.command);
+      return step;
+    }
+    step.pause = std::min(step.pause, left);
+  }
+  if (const std::optional<Eviction::TargetSize>& goal = rows_.eviction().goal(); goal.has_value()) {
+    if (goal->end <= now) {
+      kv::encode(Command(SetEvictionTarget{SetEvictionTarget::kNoTarget}), step.command);
+      return step;
+    }
+    step.pause = std::min(step.pause, goal->end - now);
+  }
+  for (const auto& [keyspace, policy] : rows_.eviction().policies()) {
+    if (step.command.empty() && must_evict(keyspace)) {
+      step = {choose_victims(keyspace, 0, now), kEvictionRetryPause};
+    }
+  }
+  // The elements of deleted collections count towards the table's size until a background
+  // SweepDeleted has freed them. Do not evict before that, or live keys would be removed
+  // needlessly.
+  if (const uint64_t excess = bytes_over_goal();
+      step.command.empty() && excess > 0 && !rows_.has_garbage()) {
+    const KeyspaceId parent = choose_keyspace(seed_at(log_.revision(), now));
+    step = {choose_victims(parent, excess, now), kEvictionRetryPause};
+  }
+  if (const Stamp next = keys_.fields_due().next(); next > now) {
+    step.pause = std::min(now + step.pause, next) - now;
+  } else if (step.command.empty() || now.micros() % 5 == 1) {
+    // A full cache evicts all the time, which would starve the removal of expired hash fields. So
+    // that removal takes priority in about one call out of five.
+    if (std::string command = expire_fields_command(now); !command.empty()) {
+      step.command = std::move(command);
+    }
+  }
+  if (step.command.empty() && rows_.has_garbage()) {
+    kv::encode(Command(SweepDeleted{sweep_items}), step.command);
+  }
+  return step;
+}
+
+}  // namespace quorate::kv

@@ -1,0 +1,120 @@
+// SPDX-License-Identifier: Apache-2.0
+// Tests of how CacheProtocol handles time and messages. Its two state machines have their own
+// tests.
+#include "node/cache/cache_protocol.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+#include <utility>
+#include <vector>
+
+namespace quorate::node {
+namespace {
+
+using coherence::HomeRequest;
+using Verb = HomeRequest::Verb;
+
+constexpr GroupId kCachedGroup(2);
+constexpr NodeId kSelf(1);
+constexpr NodeId kOther(2);
+
+class FrontPorts final : public CacheProtocolHost {
+ public:
+  bool is_certain(GroupId) override { return true; }
+  void send(NodeId, const coherence::Message& message) override { sent.push_back(message); }
+  void fetch(const state::Query&, state::Done done) override { fetched.push_back(std::move(done)); }
+  void change(const state::Query&, state::Done) override {}
+  void go_on(GroupId) override {}
+  bool leads(GroupId) const override { return is_leader; }
+  bool knows_earlier_leaders(GroupId) override { return true; }
+  coherence::RegionEpoch place_of(GroupId, uint32_t) const override { return {}; }
+  bool may_be_kept(GroupId) override { return true; }
+  Instant now() const override { return clock; }
+  Stamp wall() const override { return Stamp::from_millis(clock.nanos() / 1'000'000); }
+
+  bool is_leader = true;
+  Instant clock = Instant() + Duration::seconds(10);
+  std::vector<coherence::Message> sent;
+  std::vector<state::Done> fetched;
+};
+
+class NoProposer final : public state::Proposer {
+ public:
+  void propose(const state::Command&, state::Done) override {}
+  void query(const state::Query&, state::Done) override {}
+  state::LocalRead read_here(GroupId, state::ServiceId, state::ReadMode) override { return {}; }
+  [[nodiscard]] uint32_t groups() const override { return 1; }
+  [[nodiscard]] GroupId group_of_slot(uint16_t) const override { return kCachedGroup; }
+};
+
+class CachingTest : public ::testing::Test {
+ protected:
+  void send_request(const HomeRequest& request) {
+    HomeCall call{.group = kCachedGroup,
+                  .body = {},
+                  .changes = request.changes(),
+                  .deadline = ports.clock + Duration::seconds(1),
+                  .keeper = kOther,
+                  .done = [](const Status&, std::string_view, const state::AnswerOrigin&) {}};
+    coherence::encode(request, call.body);
+    caching.handle_call(std::move(call));
+  }
+  void read(Duration timeout) {
+    coherence::CacheableRead read;
+    read.query.group = kCachedGroup;
+    read.query.body = "question";
+    read.query.timeout = timeout;
+    caching.read(read,
+                 [this](const Status& status, std::string_view answer, const state::AnswerOrigin&) {
+                   said += std::string(status.ok() ? answer : row_of(status.code()).name) + " ";
+                 });
+  }
+
+  FrontPorts ports;
+  NoProposer proposer;
+  CacheProtocol caching{ports,
+                        proposer,
+                        {.self = kSelf,
+                         .lease = Duration::seconds(1),
+                         .heartbeat = Duration::millis(50),
+                         .incarnation = 1,
+                         .is_on = true}};
+  std::string said;
+};
+
+TEST_F(CachingTest, a_write_that_waited_for_an_invalidation_still_triggers_write_back) {
+  int announced = 0;
+  caching.on_unsaved([&announced] { ++announced; });
+  caching.restart(kCachedGroup, Term(1), ports.clock);
+  caching.home().begin(kCachedGroup, Instant());
+  send_request({.verb = Verb::kPut, .region = 1, .key = "k", .value = "1"});
+  send_request({.verb = Verb::kGet, .region = 1, .key = "k"});
+  send_request({.verb = Verb::kPut, .region = 1, .key = "k", .value = "2", .unsaved_of = "region"});
+  EXPECT_EQ(announced, 0) << "the other node holds the old value";
+  ASSERT_EQ(ports.sent.size(), 1u);
+  const auto& invalidation = std::get<coherence::Invalidation>(ports.sent.front());
+  std::string bytes;
+  coherence::encode(
+      coherence::Message(coherence::Acknowledgement{invalidation.number, kCachedGroup}), bytes);
+  EXPECT_TRUE(caching.on_message(kOther, bytes));
+  EXPECT_EQ(announced, 1);
+}
+
+// The second read may have started after a write that the first read's result does not include.
+TEST_F(CachingTest, a_coalesced_read_that_times_out_does_not_get_a_stale_response) {
+  ports.is_leader = false;
+  read(Duration::seconds(1));
+  ports.clock = ports.clock + Duration::millis(50);
+  read(Duration::millis(100));
+  ASSERT_EQ(ports.fetched.size(), 1u) << "they share a request";
+  ports.clock = ports.clock + Duration::millis(200);
+  std::string answer;
+  coherence::encode(coherence::FillHeader(), answer);
+  answer += "old";
+  ports.fetched.front()(Status(), answer, state::AnswerOrigin{kCachedGroup, {}, {}, kOther});
+  EXPECT_EQ(said, "timeout old ");
+}
+
+}  // namespace
+}  // namespace quorate::node

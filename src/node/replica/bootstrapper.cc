@@ -1,0 +1,192 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/replica/bootstrapper.h"
+
+#include <algorithm>
+
+#include "base/codec.h"
+#include "base/hash.h"
+#include "base/mutant.h"
+#include "base/prng.h"
+
+namespace quorate::node {
+namespace {
+
+enum class BootstrapStage : uint8_t {
+  kNew,
+  kSeenElection,
+  kBootstrapped
+};  // the numbers are part of the protocol
+
+}  // namespace
+
+Status Bootstrapper::begin(bool groups_unknown, Instant now) {
+  if (options_.initial.empty()) {
+    return Status::success();  // joins an existing cluster: placement will ask for replicas
+  }
+  const bool alone = options_.initial.size() == 1;
+  const bool is_empty = !groups_unknown && !site_.has_replicas();
+  const bool asks = alone ? is_empty && options_.lone_bootstrap_delay > Duration()
+                          : !MUTANT(founds_without_asking);
+  if (asks) {
+    // Remove any replicas on this disk. They come from an interrupted first start, and never
+    // acknowledged anything. If they voted or led now, the other initial nodes would wrongly
+    // conclude that the cluster has been in use.
+    site_.destroy_all();
+    has_seen_election_ = false;
+    is_pending_ = true;
+    if (alone) {
+      founds_alone_at_ = now + options_.lone_bootstrap_delay;
+    }
+    return Status::success();
+  }
+  // A damaged log may have lost a whole group. This node is the cluster's only initial node, so it
+  // cannot ask a peer whether a group is missing, and refuses to start.
+  if (groups_unknown) {
+    return Status(
+        Code::kCorrupted,
+        "the data directory has no record of a completed first start, and its damaged log may have "
+        "lost whole groups: restore a backup, or empty the directory if it was never in use");
+  }
+  found();
+  return Status::success();
+}
+
+void Bootstrapper::tick(Instant now) {
+  if (is_pending_ && founds_alone_at_.has_value() && now >= *founds_alone_at_) {
+    found();
+  }
+}
+
+std::string Bootstrapper::stage() const {
+  BootstrapStage stage = BootstrapStage::kNew;
+  if (has_seen_election_) {
+    stage = BootstrapStage::kSeenElection;
+  } else if (has_bootstrapped()) {
+    stage = BootstrapStage::kBootstrapped;
+  }
+  std::string bytes;
+  Writer writer(bytes);
+  writer.u8(static_cast<uint8_t>(stage));
+  writer.varint(storage_.identity().partitions);
+  writer.varint(storage_.identity().groups);
+  return bytes;
+}
+
+// Returns true if the groups that this node created at bootstrap are durable. Only then may it tell
+// its peers that it has them (the stage "founded"), because a restart could otherwise lose them. A
+// node without replicas has nothing to make durable.
+bool Bootstrapper::has_bootstrapped() const {
+  return !is_pending_ && (storage_.identity().established || !site_.has_replicas());
+}
+
+// Peers repeat their bootstrap stage with each heartbeat. So if a disk write fails here, the next
+// heartbeat simply causes a retry.
+void Bootstrapper::on_stage(NodeId from, std::string_view bytes) {
+  Reader reader(bytes);
+  const auto stage = static_cast<BootstrapStage>(reader.u8());
+  const bool lived = stage == BootstrapStage::kSeenElection;
+  const uint64_t partitions = reader.varint();
+  const uint64_t groups = reader.varint();
+  const bool initial_member = std::any_of(options_.initial.begin(), options_.initial.end(),
+                                          [from](const Peer& peer) { return peer.id == from; });
+  if ((!is_pending_ && !awaits_founders()) || (!lived && !initial_member) ||
+      stage > BootstrapStage::kBootstrapped || !reader.done() || partitions == 0 ||
+      partitions > groups || groups > kSlots) {
+    return;
+  }
+  if (!is_pending_) {
+    if (has_bootstrapped() &&
+        (lived || (stage == BootstrapStage::kBootstrapped && all_are_ready(from)))) {
+      // Every node needs a replica of the meta group. Create it now if this node is not one of that
+      // group's initial voters.
+      has_seen_election_ = site_.join();
+    }
+    return;
+  }
+  if (lived) {
+    founds_alone_at_.reset();
+  }
+  if (!agree_on_size(stage != BootstrapStage::kNew, static_cast<uint32_t>(groups),
+                     static_cast<uint32_t>(partitions))) {
+    return;
+  }
+  // The peer reports that the cluster is already in use, so this node must have lost its data and
+  // has to rejoin. Any node may report this, not just a founder, because all other founders may
+  // have been replaced by now.
+  if (lived) {
+    storage_.note(
+        "the data directory is new, but the cluster already exists: rebuilding from other nodes");
+    is_pending_ = false;  // join() cannot create a replica while pending
+    storage_.establish_later();
+    // This creates only the replica of the meta group. Placement creates the others later.
+    has_seen_election_ = site_.join();
+    is_pending_ = !has_seen_election_;
+    return;
+  }
+  if (all_are_ready(from)) {
+    ready_.clear();  // reused to count the founders in the next stage
+    found();
+  }
+}
+
+bool Bootstrapper::all_are_ready(NodeId initial_member) {
+  if (std::find(ready_.begin(), ready_.end(), initial_member) == ready_.end()) {
+    ready_.push_back(initial_member);
+  }
+  return ready_.size() + 1 >= options_.initial.size();
+}
+
+// Agrees with a peer on the group count and the partition count. Nodes with different counts would
+// look for the same key in different groups. If the peer has already created its groups, this node
+// adopts the peer's counts. Until then, the largest configured counts among the initial nodes win.
+// Returns false if the counts cannot be written to disk.
+bool Bootstrapper::agree_on_size(bool has_groups, uint32_t groups, uint32_t partitions) {
+  if (!has_groups && size_is_final_) {
+    return true;
+  }
+  const Identity& own = storage_.identity();
+  if (!has_groups) {
+    groups = std::max(groups, own.groups);
+    partitions = std::max(partitions, own.partitions);
+  }
+  const bool changes = groups != own.groups || partitions != own.partitions;
+  if (!storage_.set_size(groups, partitions).ok()) {
+    return false;
+  }
+  size_is_final_ = has_groups;
+  if (changes) {
+    resized_();
+  }
+  return true;
+}
+
+std::vector<NodeId> Bootstrapper::awaited() const {
+  std::vector<NodeId> silent;
+  for (const Peer& peer : options_.initial) {
+    if (awaits_founders() && peer.id != options_.id &&
+        std::find(ready_.begin(), ready_.end(), peer.id) == ready_.end()) {
+      silent.push_back(peer.id);
+    }
+  }
+  return silent;
+}
+
+std::optional<meta::Bootstrap> Bootstrapper::first_map() const {
+  if (options_.initial.empty()) {
+    return std::nullopt;
+  }
+  meta::Bootstrap bootstrap;
+  bootstrap.settings.cluster_id = storage_.identity().cluster_id;
+  bootstrap.settings.identity = mix64(options_.seed) | 1;
+  bootstrap.settings.replication = options_.replication_factor;
+  bootstrap.groups = storage_.identity().groups;
+  for (const Peer& peer : options_.initial) {
+    meta::NodeSpec spec;
+    spec.id = peer.id;
+    spec.addresses = {peer.address, peer.http_address, peer.resp_address};
+    bootstrap.nodes.push_back(std::move(spec));
+  }
+  return bootstrap;
+}
+
+}  // namespace quorate::node

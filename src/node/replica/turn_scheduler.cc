@@ -1,0 +1,221 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/replica/turn_scheduler.h"
+
+#include <algorithm>
+
+#include "base/assert.h"
+#include "node/replica/group.h"
+
+namespace quorate::node {
+namespace {
+
+// In one iteration of the event loop, only about 1/kTurnsToFollow of the follower replicas apply
+// their committed entries, so that the loop returns to its I/O sooner.
+constexpr size_t kTurnsToFollow = 16;
+
+// Thousands of groups do not fit into the CPU caches, so while group `i` is processed, the groups
+// after it are prefetched. apply_committed() follows long chains of pointers, and a pointer can
+// only be followed once it has been fetched. So a group is prefetched in stages: each time `i` gets
+// one closer to it, the next object in its chain is prefetched.
+void prefetch_for_apply(const std::vector<Group*>& groups, size_t i) {
+  if (groups.size() < kWorthFetching) {
+    return;
+  }
+  for (int step = Group::kFetchToApply + 1; step < Group::kFetchSteps; ++step) {
+    const size_t at = i + static_cast<size_t>(Group::kFetchSteps - step);
+    if (at < groups.size() && groups[at] != nullptr) {
+      groups[at]->fetch_ahead(step);
+    }
+  }
+}
+
+}  // namespace
+
+TurnScheduler::~TurnScheduler() {
+  lifetime_.end();
+  context_.timer.cancel(hold_timer_);
+}
+
+void TurnScheduler::schedule() {
+  if (!is_scheduled_) {
+    is_scheduled_ = true;
+    context_.timer.defer(lifetime_.guard([this] {
+      is_scheduled_ = false;
+      deps_.owner.turn();
+    }));
+  }
+}
+
+void TurnScheduler::mark_dirty(Group& group) {
+  if (!group.gets_ticks()) {
+    deps_.ticks.activate(group);
+  }
+  if (!group.dirty) {
+    group.dirty = true;
+    dirty_.push_back(&group);
+    schedule();
+  }
+}
+
+void TurnScheduler::note_restored(Group& group) {
+  deps_.listeners.note_applied(group.id());
+  mark_dirty(group);
+}
+
+// A loop may be iterating over turning_, settling_ or again_. So the group is replaced by null in
+// these lists instead of being erased.
+void TurnScheduler::forget(Group& group) {
+  std::erase(dirty_, &group);
+  deps_.ticks.deactivate(group);
+  std::erase(held_, &group);
+  for (std::vector<Group*>* const list : {&turning_, &settling_, &again_}) {
+    std::replace(list->begin(), list->end(), &group, static_cast<Group*>(nullptr));
+  }
+}
+
+// `crowded` means that the busy groups do not all fit into the CPU caches. They are then processed
+// a few at a time (a block), and each block is finished while it is still cached. Otherwise all
+// groups first do their replication work, which peers are waiting for, and only then apply entries.
+void TurnScheduler::advance(bool crowded) {
+  ASSERT(turning_.empty() && settling_.empty() && again_.empty(), "turns must not nest");
+  crowded_ = crowded;
+  turning_.swap(dirty_);
+  for (size_t begin = 0; begin < turning_.size() && deps_.failure.ok();) {
+    const size_t end =
+        crowded ? std::min(begin + context_.options.block, turning_.size()) : turning_.size();
+    work(begin, end);
+    apply_committed();
+    if (crowded) {
+      go_on();
+    }
+    begin = end;
+  }
+  turning_.clear();
+  crowded_ = false;
+}
+
+void TurnScheduler::work(size_t begin, size_t end) {
+  for (size_t i = begin; i < end && deps_.failure.ok(); ++i) {
+    prefetch_for_work(turning_.size(), i, [this](size_t n) { return turning_[n]; });
+    Group* const group = turning_[i];
+    if (group == nullptr) {
+      continue;  // destroyed by another group's callback
+    }
+    ASSERT(group->dirty, "a group must be scheduled only once");
+    group->dirty = false;
+    group->work(context_.now);
+    if (turning_[i] != nullptr && std::exchange(group->tick_due, false)) {
+      group->tick(context_.now);
+    }
+    if (turning_[i] == nullptr) {
+      continue;
+    }
+    if (group->wants_settle(context_.now)) {
+      settling_.push_back(group);
+      if (turning_.size() >= kWorthFetching) {
+        group->fetch_ahead(Group::kFetchToApply);
+      }
+    } else {
+      deps_.ticks.await(*group);
+    }
+  }
+}
+
+void TurnScheduler::apply_committed() {
+  // Send messages and start the WAL flush first, because other nodes are waiting for them. Only
+  // local callers wait for entries to be applied.
+  const bool awaited = !crowded_ && deps_.owner.send_and_flush();
+  // No client waits for a follower to apply. So only a few follower replicas apply in one iteration
+  // of the event loop, and the loop polls the sockets and the disk in between. `followed` counts
+  // how many more followers may apply in this iteration.
+  size_t followed = crowded_ ? settling_.size() : 1 + settling_.size() / kTurnsToFollow;
+  for (size_t i = 0; i < settling_.size() && deps_.failure.ok(); ++i) {
+    Group* const group = settling_[i];
+    prefetch_for_apply(settling_, i);
+    if (group == nullptr) {
+      continue;  // destroyed by another group's callback
+    }
+    if ((awaited && group->may_settle_later()) || (followed == 0 && !group->leads())) {
+      mark_dirty(*group);
+      continue;
+    }
+    if (!group->leads()) {
+      --followed;
+    }
+    const Index applied = group->applied();
+    if (group->apply_committed(context_.now)) {
+      mark_dirty(*group);
+    } else if (settling_[i] != nullptr) {
+      deps_.ticks.await(*group);
+    }
+    if (settling_[i] != nullptr && group->applied() != applied) {
+      deps_.listeners.note_applied(group->id());
+    }
+  }
+  if (followed == 0 && !settling_.empty()) {
+    context_.timer.give_way();
+  }
+  settling_.clear();
+}
+
+// When many groups are busy, they are processed a few at a time. Called after such a block has
+// applied its entries. Their callbacks may have submitted new requests, which are proposed now,
+// while the groups are still in the CPU caches.
+void TurnScheduler::go_on() {
+  again_.swap(dirty_);
+  for (size_t i = 0; i < again_.size() && deps_.failure.ok(); ++i) {
+    Group* const group = again_[i];
+    if (group == nullptr) {
+      continue;
+    }
+    ASSERT(group->dirty, "a group must be scheduled only once");
+    group->dirty = false;
+    group->work(context_.now);
+    if (again_[i] != nullptr) {
+      if (group->wants_settle(context_.now)) {
+        mark_dirty(*group);
+      } else {
+        deps_.ticks.await(*group);
+      }
+    }
+  }
+  again_.clear();
+}
+
+bool TurnScheduler::hold(Group& group) {
+  if (crowded_ || (!deps_.flushes.is_worth_waiting_for(context_.now) && !rounds_.holds())) {
+    return false;
+  }
+  if (!std::exchange(group.waits, true)) {
+    held_.push_back(&group);
+  }
+  return true;
+}
+
+void TurnScheduler::release_held() {
+  if (held_.empty()) {
+    return;
+  }
+  const Instant now = context_.clock.now();
+  if (deps_.flushes.is_worth_waiting_for(now)) {
+    return;  // this function is called again after the flush, or with the next heartbeat
+  }
+  if (!rounds_.will_hold(now)) {
+    for (Group* const group : held_) {
+      ASSERT(group->waits);
+      group->waits = false;
+      mark_dirty(*group);
+    }
+    held_.clear();
+  } else if (hold_timer_ == env::TimerId::kNone) {
+    // The groups in held_ delay their proposals to get larger batches. They wait until the groups
+    // that proposed earlier have applied their entries. A group without a quorum never does, so a
+    // timer limits the wait.
+    hold_timer_ = context_.timer.start(now + ProposalRounds::kWorthWaiting, [this] {
+      hold_timer_ = env::TimerId::kNone;
+      release_held();
+    });
+  }
+}
+
+}  // namespace quorate::node

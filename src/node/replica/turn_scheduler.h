@@ -1,0 +1,183 @@
+// SPDX-License-Identifier: Apache-2.0
+// TurnScheduler: decides which groups do their work and apply their entries in one iteration of the
+// event loop (a "turn"), and in which order.
+//
+//   mark_dirty() --> dirty --> work() --> frames and flush --> apply_committed() --> next tick
+//                      ^          \--> hold(): its proposals wait for a flush or a round to end
+//                      +------------------/
+//
+// If hundreds of groups have something to do at once, they are handled in blocks that fit into the
+// CPU caches: each block goes through all these stages before the next one begins
+// (docs/decisions/many-groups.md).
+//
+// There is no fixed batching delay. A batch consists of the commands that arrived during the
+// previous sync or, if replication is fast, during the previous replication round (see
+// ProposalRounds).
+//
+// A callback that runs during a turn may destroy any group. The code that destroys a group must
+// call forget(). The loops over groups in this class therefore recheck their list after a callback.
+#pragma once
+
+#include <utility>
+#include <vector>
+
+#include "base/function.h"
+#include "base/ids.h"
+#include "base/lifetime.h"
+#include "base/status.h"
+#include "base/time.h"
+#include "node/runtime/context.h"
+#include "node/runtime/ticker.h"
+#include "node/serving/rounds.h"
+#include "node/storage/flush_queue.h"
+#include "state/proposer.h"
+
+namespace quorate::node {
+
+// ApplyListeners: the parts of the program that are notified when a group has applied entries, when
+// its role changes, and when the node learns the size of its cluster.
+//
+// The first two kinds of event are collected during an iteration of the event loop and reported at
+// its end. So a listener never runs in the middle of a group's work, and the commands that it
+// submits are proposed in the next iteration.
+
+class ApplyListeners {
+ public:
+  void add(state::AppliedListener& listener) { listeners_.push_back(&listener); }
+  void remove(state::AppliedListener& listener) { std::erase(listeners_, &listener); }
+  // Sets the function that is called, at the end of an iteration of the event loop, for each group
+  // whose role, leader or configuration has changed. Changes are queued until an observer is set.
+  void set_observer(UniqueFunction<void(GroupId)> observer) { observer_ = std::move(observer); }
+  // A node that starts with an empty data directory learns from its peers how many groups and
+  // partitions the cluster has. This registers a function to be called then. The functions are
+  // called in the order of registration. To unregister, pass the same `owner` to forget_size().
+  void on_size(const void* owner, UniqueFunction<void()> changed) {
+    size_listeners_.emplace_back(owner, std::move(changed));
+  }
+  void forget_size(const void* owner) {
+    std::erase_if(size_listeners_, [owner](const auto& each) { return each.first == owner; });
+  }
+
+  void note_applied(GroupId id) {
+    if (!listeners_.empty()) {
+      applied_.push_back(id);
+    }
+  }
+  void note_changed(GroupId id) { changed_.push_back(id); }
+
+  // Notifies the listeners of the collected events. `is_occupied(id)` tells whether a group is in
+  // the middle of applying a long command. Listeners cannot read the state of such a group, so its
+  // notification is postponed to a later call.
+  template <class IsOccupied>
+  void notify(const IsOccupied& is_occupied) {
+    reported_.clear();
+    reported_.swap(applied_);
+    for (const GroupId id : reported_) {
+      if (is_occupied(id)) {
+        applied_.push_back(id);
+        continue;
+      }
+      // Iterate by index, because a listener may add or remove listeners.
+      for (size_t at = 0; at < listeners_.size(); ++at) {
+        listeners_[at]->on_applied(id);
+      }
+    }
+    if (!changed_.empty() && observer_) {
+      for (const GroupId id : std::exchange(changed_, {})) {
+        observer_(id);
+      }
+    }
+  }
+  void notify_of_size() {
+    for (auto& [owner, changed] : size_listeners_) {
+      changed();
+    }
+  }
+
+ private:
+  std::vector<state::AppliedListener*> listeners_;
+  std::vector<GroupId> applied_;
+  std::vector<GroupId> reported_;  // swapped with applied_, to avoid allocations
+  UniqueFunction<void(GroupId)> observer_;
+  std::vector<GroupId> changed_;
+  std::vector<std::pair<const void*, UniqueFunction<void()>>> size_listeners_;
+};
+
+class Group;
+
+class TurnScheduler {
+ public:
+  class Delegate {
+   public:
+    // Runs one iteration of the node's work. The event loop calls it after schedule(), once it has
+    // read the available input.
+    virtual void turn() = 0;
+    // Sends the queued messages to the other nodes, and starts a WAL flush. Returns true if there
+    // was anything to send or to write.
+    virtual bool send_and_flush() = 0;
+
+   protected:
+    ~Delegate() = default;
+  };
+  struct Dependencies {
+    Delegate& owner;
+    Ticker& ticks;
+    ApplyListeners& listeners;
+    const FlushQueue& flushes;
+    const Status& failure;  // the node's fatal disk error; no group runs once it is set
+  };
+
+  TurnScheduler(Context& context, const Dependencies& deps) : context_(context), deps_(deps) {}
+  ~TurnScheduler();
+  TurnScheduler(const TurnScheduler&) = delete;
+  TurnScheduler& operator=(const TurnScheduler&) = delete;
+
+  // Asks the event loop to call Delegate::turn(), unless that is already scheduled.
+  void schedule();
+  // Schedules a call of the group's work() in the next advance().
+  void mark_dirty(Group& group);
+  // Like mark_dirty(), for a group that was restored from a snapshot. Also notifies the listeners.
+  void note_restored(Group& group);
+  // Drops all pointers to the group. Must be called when a group is destroyed.
+  void forget(Group& group);
+  // Calls work() and apply_committed() of all groups that mark_dirty() has scheduled. If there are
+  // many (`crowded`), they are processed in blocks that fit into the CPU caches.
+  void advance(bool crowded);
+
+  // Returns true if the group should hold back its proposals until the current WAL flush or
+  // replication round ends, to collect a larger batch. The group is then marked dirty again when
+  // the wait is over.
+  [[nodiscard]] bool hold(Group& group);
+  // Reschedules the groups that hold() has delayed, if the flush or replication round no longer
+  // holds them back. Called after each event loop iteration, flush and heartbeat interval.
+  void release_held();
+  [[nodiscard]] ProposalRounds& rounds() { return rounds_; }
+
+  // True if the groups with pending work, plus `more` additional groups, are too many to fit into
+  // the CPU caches.
+  [[nodiscard]] bool is_crowded(size_t more = 0) const {
+    return dirty_.size() + more >= context_.options.crowd;
+  }
+
+ private:
+  void work(size_t begin, size_t end);
+  void apply_committed();
+  void go_on();
+
+  Context& context_;
+  const Dependencies deps_;
+  std::vector<Group*> dirty_;  // the groups whose work() the next advance() calls
+  // The groups that advance(), apply_committed() and go_on() are iterating over. An element becomes
+  // null if its group is destroyed meanwhile.
+  std::vector<Group*> turning_;
+  std::vector<Group*> settling_;
+  std::vector<Group*> again_;
+  std::vector<Group*> held_;  // groups whose proposals wait for a flush or replication round
+  ProposalRounds rounds_;
+  bool is_scheduled_ = false;
+  bool crowded_ = false;  // advance() is working in blocks
+  env::TimerId hold_timer_ = env::TimerId::kNone;
+  ObjectLifetime lifetime_;
+};
+
+}  // namespace quorate::node

@@ -1,0 +1,62 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/runtime/ticker.h"
+
+#include <gtest/gtest.h>
+
+#include "node/part_test.h"
+
+namespace quorate::node {
+namespace {
+
+struct CountedTicks final : Tickable {
+  void tick(Instant) override { ++ticks; }
+  [[nodiscard]] bool wants_ticks() const override { return wants; }
+  [[nodiscard]] Instant next_tick(Instant now) const override { return now + Duration::millis(20); }
+  int ticks = 0;
+  bool wants = true;
+};
+
+TEST_F(OnePart, a_group_is_ticked_on_demand_and_only_after_its_pending_work) {
+  Ticker ticker(context_, [] {});
+  CountedTicks quiet, busy, dirty;
+  quiet.wants = false;
+  dirty.dirty = true;
+  for (CountedTicks* const group : {&quiet, &busy, &dirty}) {
+    ticker.activate(*group);
+  }
+  for (int step = 0; step < 3; ++step) {
+    ticker.tick_groups();
+    pass(Duration::millis(15));
+  }
+  EXPECT_EQ(quiet.ticks, 1);
+  EXPECT_FALSE(quiet.gets_ticks());
+  EXPECT_EQ(busy.ticks, 2);
+  EXPECT_EQ(dirty.ticks, 0);
+  EXPECT_TRUE(dirty.tick_due);
+}
+
+TEST_F(OnePart, one_tick_is_skipped_after_a_stall_but_never_two) {
+  Ticker ticker(context_, [] {});
+  pass(Ticker::kStall * 2);
+  EXPECT_FALSE(ticker.begin());
+  pass(Ticker::kStall * 2);
+  EXPECT_TRUE(ticker.begin());
+  EXPECT_EQ(context_.counters.stalls, 1u);
+}
+
+TEST_F(OnePart, an_idle_node_sleeps_until_its_heartbeat_or_until_a_group_is_active) {
+  options_.raft.heartbeat_interval = Duration::seconds(1);
+  int fired = 0;
+  Ticker ticker(context_, [&fired] { ++fired; });
+  EXPECT_TRUE(ticker.take_heartbeat());
+  ticker.arm(true);
+  pass(options_.tick * 4);
+  EXPECT_EQ(fired, 0);
+  CountedTicks group;
+  ticker.activate(group);
+  pass(options_.tick * 2);
+  EXPECT_EQ(fired, 1);
+}
+
+}  // namespace
+}  // namespace quorate::node

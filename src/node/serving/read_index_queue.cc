@@ -1,0 +1,158 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "node/serving/read_index_queue.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/assert.h"
+#include "base/mutant.h"
+
+namespace quorate::node {
+namespace {
+
+template <class Kept>
+void move_others(std::vector<WaitingRead>& from, std::vector<WaitingRead>& to, const Kept& kept) {
+  const auto others = std::stable_partition(from.begin(), from.end(), kept);
+  std::move(others, from.end(), std::back_inserter(to));
+  from.erase(others, from.end());
+}
+
+void move_all(std::vector<WaitingRead>& from, std::vector<WaitingRead>& to) {
+  std::move(from.begin(), from.end(), std::back_inserter(to));
+  from.clear();
+}
+
+}  // namespace
+
+size_t ReadIndexQueue::pending() const {
+  size_t total = waiting_.size();
+  for (const ReadIndexRound& round : rounds_) {
+    total += round.reads.size();
+  }
+  for (const ConfirmedReads& granted : granted_) {
+    total += granted.reads.size();
+  }
+  return total;
+}
+
+bool ReadIndexQueue::renew_freshness(Duration bound, Instant now) {
+  renews_ = renews_ || now - begun_ >= std::max(bound / 4, kOverlapAfter);
+  return renews_;
+}
+
+uint64_t ReadIndexQueue::begin_round(Instant now) {
+  ASSERT(wants_round(now));
+  rounds_.push_back({++last_round_, now, std::exchange(waiting_, {})});
+  begun_ = now;
+  renews_ = false;
+  return last_round_;
+}
+
+void ReadIndexQueue::round_failed(uint64_t context) {
+  const auto round = std::ranges::find(rounds_, context, &ReadIndexRound::context);
+  if (round == rounds_.end()) {
+    return;
+  }
+  std::vector<WaitingRead> reads = std::move(round->reads);
+  const auto next = rounds_.erase(round);
+  // Several reads share one ReadIndex request. This request has failed, so move its reads to the
+  // front of the next one. That is safe, because the next request starts after they arrived.
+  std::vector<WaitingRead>& later = next == rounds_.end() ? waiting_ : next->reads;
+  move_all(later, reads);
+  later = std::move(reads);
+}
+
+void ReadIndexQueue::round_granted(uint64_t context, Index index) {
+  auto round = std::ranges::find(rounds_, context, &ReadIndexRound::context);
+  if (round == rounds_.end() && MUTANT(stale_round_serves_reads)) {
+    round = rounds_.begin();
+  }
+  if (round == rounds_.end()) {
+    return;  // the request was abandoned, and its reads now wait for a later request
+  }
+  if (proven_.asked < round->begun) {
+    proven_ = {round->begun, index};
+  }
+  // The read indexes of one leader only grow, but a new leader may return a smaller one. Waiting
+  // for the larger of the two is always safe, and keeps granted_ sorted.
+  if (!granted_.empty()) {
+    index = std::max(index, granted_.back().index);
+  }
+  granted_.push_back({index, {}});
+  // The index is also valid for reads that still wait for an earlier read index request.
+  for (auto earlier = rounds_.begin(); earlier <= round; ++earlier) {
+    move_all(earlier->reads, granted_.back().reads);
+  }
+  rounds_.erase(rounds_.begin(), round + 1);
+}
+
+void ReadIndexQueue::expire_round(Instant now, Duration timeout) {
+  while (!rounds_.empty() && now - rounds_.front().begun >= timeout) {
+    round_failed(rounds_.front().context);
+  }
+}
+
+std::vector<WaitingRead> ReadIndexQueue::take_served(Index applied) {
+  std::vector<WaitingRead> served;
+  while (!granted_.empty() && granted_.front().index <= applied) {
+    move_all(granted_.front().reads, served);
+    granted_.erase(granted_.begin());
+  }
+  return served;
+}
+
+void ReadIndexQueue::serve_later(WaitingRead read, Index applied) {
+  if (granted_.empty() || granted_.front().index > applied) {
+    granted_.insert(granted_.begin(), ConfirmedReads{applied, {}});
+  }
+  granted_.front().reads.push_back(std::move(read));
+}
+
+void ReadIndexQueue::put_back(std::vector<WaitingRead> reads, Index applied) {
+  granted_.insert(granted_.begin(), ConfirmedReads{applied, std::move(reads)});
+}
+
+std::vector<WaitingRead> ReadIndexQueue::take_pointless(Instant then) {
+  std::vector<WaitingRead> old;
+  const auto is_young = [then](const WaitingRead& read) { return read.begun >= then; };
+  for (ReadIndexRound& round : rounds_) {
+    move_others(round.reads, old, is_young);
+  }
+  move_others(waiting_, old, is_young);
+  return old;
+}
+
+std::vector<WaitingRead> ReadIndexQueue::take_late(Instant now) {
+  std::vector<WaitingRead> late;
+  const auto has_time = [now](const WaitingRead& read) { return read.deadline > now; };
+  move_others(waiting_, late, has_time);
+  for (ReadIndexRound& round : rounds_) {
+    move_others(round.reads, late, has_time);
+  }
+  for (ConfirmedReads& granted : granted_) {
+    move_others(granted.reads, late, has_time);
+  }
+  return late;
+}
+
+std::vector<WaitingRead> ReadIndexQueue::take_all() {
+  std::vector<WaitingRead> all;
+  for (ConfirmedReads& granted : granted_) {
+    move_all(granted.reads, all);
+  }
+  granted_.clear();
+  for (ReadIndexRound& round : std::exchange(rounds_, {})) {
+    move_all(round.reads, all);
+  }
+  move_all(waiting_, all);
+  return all;
+}
+
+std::optional<StalenessBound> ReadIndexQueue::freshness(Index applied) const {
+  if (proven_.asked == Instant() || proven_.index > applied) {
+    return std::nullopt;
+  }
+  return proven_;
+}
+
+}  // namespace quorate::node

@@ -1,0 +1,44 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "os/inline_sync_policy.h"
+
+#include <gtest/gtest.h>
+
+namespace quorate::os {
+namespace {
+
+TEST(SyncPace, the_loop_waits_only_for_small_batches_on_a_disk_that_has_proved_fast) {
+  InlineSyncPolicy pace;
+  const Duration fast = InlineSyncPolicy::kFastMax;
+  const Duration slow = fast + Duration::nanos(1);
+  for (int i = 0; i < InlineSyncPolicy::kProofs; ++i) {
+    EXPECT_FALSE(pace.may_block(1)) << "not known well enough after " << i;
+    pace.took(fast);
+  }
+  EXPECT_TRUE(pace.may_block(InlineSyncPolicy::kSmallBytesMax));
+  EXPECT_FALSE(pace.may_block(InlineSyncPolicy::kSmallBytesMax + 1));
+  pace.took(slow);
+  EXPECT_FALSE(pace.may_block(1)) << "there was no more trust than needed";
+}
+
+TEST(SyncPace, a_shared_disk_still_counts_as_fast_but_a_stalling_disk_does_not) {
+  InlineSyncPolicy pace;
+  const Duration fast = InlineSyncPolicy::kFastMax;
+  const Duration slow = fast + Duration::nanos(1);
+  for (int i = 0; i < 500; ++i) {
+    pace.took(i > 100 && i % 16 == 0 ? slow : fast);
+    EXPECT_TRUE(i < InlineSyncPolicy::kProofs || pace.may_block(1)) << i;
+  }
+  pace.took(InlineSyncPolicy::kStallMin);
+  for (int i = 0; i < InlineSyncPolicy::kProofs; ++i) {
+    EXPECT_FALSE(pace.may_block(1)) << "a stall ends all trust; fast ones since: " << i;
+    pace.took(fast);
+  }
+  EXPECT_TRUE(pace.may_block(1));
+  for (int i = 0; i < 100; ++i) {
+    pace.took(i % 4 == 0 ? slow : fast);
+  }
+  EXPECT_FALSE(pace.may_block(1)) << "one of four is slow";
+}
+
+}  // namespace
+}  // namespace quorate::os

@@ -1,0 +1,229 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "redis/number/geohash.h"
+
+#include <algorithm>
+#include <charconv>
+#include <cmath>
+#include <numbers>
+
+#include "base/text.h"
+
+namespace quorate::redis {
+namespace {
+
+constexpr int kFinestLevel = 26;
+constexpr double kLongitudeMax = 180;
+constexpr double kLatitudeMax = 85.05112878;  // where the Mercator map is a square
+constexpr double kRadiusMeters = 6372797.560856;
+constexpr double kHalfEquatorMeters = 20037726.37;
+constexpr double kRadiansPerDegree = std::numbers::pi / 180;
+
+// One axis (longitude or latitude) of the geohash grid. It ranges from -reach to +reach degrees,
+// and is divided into 2^level strips of equal width.
+struct GeohashAxis {
+  double reach;
+  int level;
+
+  // Returns the index of the strip (grid row or column) that contains `degrees`. The upper end of
+  // the axis, +reach, gives 2^level, which is one past the last strip.
+  [[nodiscard]] uint32_t strip_of(Score degrees) const {
+    return static_cast<uint32_t>(std::ldexp((degrees.value() + reach) / (2 * reach), level));
+  }
+  [[nodiscard]] double begin_of(uint32_t strip) const {
+    return -reach + std::ldexp(strip, -level) * (2 * reach);
+  }
+  [[nodiscard]] double end_of(uint32_t strip) const { return begin_of(strip + 1); }
+  [[nodiscard]] Score middle_of(uint32_t strip) const {
+    return Score(std::clamp((begin_of(strip) + end_of(strip)) / 2, -reach, reach));
+  }
+  // Returns the strip at offset `way` (-1, 0 or 1) from `strip`. The axis wraps around, so the
+  // first and the last strip are neighbours.
+  [[nodiscard]] uint32_t beside(uint32_t strip, int way) const {
+    if (way == 0) {
+      return strip;
+    }
+    return (strip + static_cast<uint32_t>(way)) & ((1u << level) - 1);
+  }
+};
+
+// The extent of an area on one axis, in degrees.
+struct DegreeRange {
+  Score center;
+  double half;
+
+  // A search covers 3 x 3 cells of the geohash grid. Returns true if that is enough on this axis:
+  // the extent fits into the row or column that contains `center`, plus one on each side.
+  [[nodiscard]] bool fits(GeohashAxis axis) const {
+    const uint32_t strip = axis.strip_of(center);
+    return !(axis.end_of(axis.beside(strip, 1)) < center.value() + half ||
+             axis.begin_of(axis.beside(strip, -1)) > center.value() - half);
+  }
+  // True if a search can skip the strip (grid row or column) next to the center's strip, because
+  // this extent does not reach it. `way` selects the lower (-1) or the upper (1) neighbour.
+  [[nodiscard]] bool spares(GeohashAxis axis, int way) const {
+    const uint32_t strip = axis.strip_of(center);
+    return axis.level > 1 && ((way < 0 && axis.begin_of(strip) < center.value() - half) ||
+                              (way > 0 && axis.end_of(strip) > center.value() + half));
+  }
+};
+
+uint64_t interleaved(uint32_t column, uint32_t row) {
+  uint64_t bits = 0;
+  for (int bit = 31; bit >= 0; --bit) {
+    bits = bits << 2 | (column >> bit & 1) << 1 | (row >> bit & 1);
+  }
+  return bits;
+}
+
+uint32_t even_bits(uint64_t bits) {
+  uint32_t even = 0;
+  for (int bit = 62; bit >= 0; bit -= 2) {
+    even = even << 1 | static_cast<uint32_t>(bits >> bit & 1);
+  }
+  return even;
+}
+
+uint64_t finest_cell(GeoPoint point, double latitude_max) {
+  return interleaved(GeohashAxis{kLongitudeMax, kFinestLevel}.strip_of(point.longitude),
+                     GeohashAxis{latitude_max, kFinestLevel}.strip_of(point.latitude));
+}
+
+double radians(Score degrees) { return degrees.value() * kRadiansPerDegree; }
+
+// The haversine formula.
+double meters_between(GeoPoint from, GeoPoint to) {
+  const double north = radians(to.latitude) - radians(from.latitude);
+  const double east_sine = std::sin((radians(to.longitude) - radians(from.longitude)) / 2);
+  if (east_sine == 0) {
+    return kRadiusMeters * std::abs(north);
+  }
+  const double north_sine = std::sin(north / 2);
+  const double cosines = std::cos(radians(from.latitude)) * std::cos(radians(to.latitude));
+  const double haversine = north_sine * north_sine + cosines * east_sine * east_sine;
+  return 2 * kRadiusMeters * std::asin(std::sqrt(std::min(haversine, 1.0)));
+}
+
+// Returns the geohash grid level whose cells are about as large as the radius `meters`. Near the
+// poles it returns a coarser level, because cells are narrower there.
+int level_for(double meters, Score latitude) {
+  const double degrees = std::abs(latitude.value());
+  int level = -1;
+  if (degrees > 80) {
+    level = -3;
+  } else if (degrees > 66) {
+    level = -2;
+  }
+  for (; meters < kHalfEquatorMeters && level < kFinestLevel; meters *= 2) {
+    ++level;
+  }
+  return std::max(level, 1);
+}
+
+}  // namespace
+
+GeoPoint GeoPoint::of(Score score) {
+  const auto bits = static_cast<uint64_t>(score.whole().value_or(0));
+  return {GeohashAxis{kLongitudeMax, kFinestLevel}.middle_of(even_bits(bits >> 1)),
+          GeohashAxis{kLatitudeMax, kFinestLevel}.middle_of(even_bits(bits))};
+}
+
+bool GeoPoint::is_on_the_map() const {
+  return std::abs(longitude.value()) <= kLongitudeMax && std::abs(latitude.value()) <= kLatitudeMax;
+}
+
+Score GeoPoint::score() const {
+  return Score(static_cast<double>(finest_cell(*this, kLatitudeMax)));
+}
+
+std::string GeoPoint::geohash() const {
+  const uint64_t bits = finest_cell(*this, 90);
+  std::string text;
+  for (int shift = 2 * kFinestLevel - 5; shift >= 0; shift -= 5) {
+    text += "0123456789bcdefghjkmnpqrstuvwxyz"[bits >> shift & 31];
+  }
+  return text + '0';
+}
+
+Score GeoPoint::distance_to(GeoPoint other, Score unit) const {
+  return Score(meters_between(*this, other) / unit.value());
+}
+
+std::vector<std::pair<Score, Score>> GeoArea::cover() const {
+  const double east = is_box ? width.value() / 2 : width.value();
+  const double north = is_box ? height.value() / 2 : height.value();
+  const DegreeRange tall{center.latitude, unit.value() * north / kRadiusMeters / kRadiansPerDegree};
+  // A degree of longitude gets shorter towards the poles. So compute the area's width in degrees at
+  // the edge that is nearest to a pole.
+  const double outer_latitude = (std::abs(center.latitude.value()) + tall.half) * kRadiansPerDegree;
+  const DegreeRange wide{center.longitude, unit.value() * east / kRadiusMeters /
+                                               std::cos(outer_latitude) / kRadiansPerDegree};
+  const double radius = is_box ? std::sqrt(east * east + north * north) : east;
+  int level = level_for(radius * unit.value(), center.latitude);
+  if (level > 1 && !(wide.fits({kLongitudeMax, level}) && tall.fits({kLatitudeMax, level}))) {
+    --level;
+  }
+  const GeohashAxis columns{kLongitudeMax, level};
+  const GeohashAxis rows{kLatitudeMax, level};
+  constexpr std::pair<int, int> kWays[] = {{0, 0}, {0, 1},  {0, -1}, {1, 0},  {-1, 0},
+                                           {1, 1}, {-1, 1}, {1, -1}, {-1, -1}};
+  std::vector<std::pair<Score, Score>> ranges;
+  for (const auto& [right, up] : kWays) {
+    const auto cell =
+        static_cast<int64_t>(interleaved(columns.beside(columns.strip_of(center.longitude), right),
+                                         rows.beside(rows.strip_of(center.latitude), up)));
+    const int shift = 2 * (kFinestLevel - level);
+    const std::pair range(Score::of(cell << shift), Score::of((cell + 1) << shift));
+    if (!wide.spares(columns, right) && !tall.spares(rows, up) &&
+        std::ranges::count(ranges, range) == 0) {
+      ranges.push_back(range);
+    }
+  }
+  return ranges;
+}
+
+std::optional<Score> GeoArea::distance_of(GeoPoint point) const {
+  const double meters = meters_between(center, point);
+  const GeoPoint corner{center.longitude, point.latitude};
+  const bool is_inside = is_box ? meters_between(corner, center) <= (height * unit).value() / 2 &&
+                                      meters_between(point, corner) <= (width * unit).value() / 2
+                                : meters <= (width * unit).value();
+  if (!is_inside) {
+    return std::nullopt;
+  }
+  return Score(meters / unit.value());
+}
+
+std::optional<Score> unit_of(std::string_view name) {
+  constexpr std::pair<std::string_view, double> kUnits[] = {
+      {"m", 1}, {"km", 1000}, {"ft", 0.3048}, {"mi", 1609.34}};
+  for (const auto& [word, meters] : kUnits) {
+    if (is_word(name, word)) {
+      return Score(meters);
+    }
+  }
+  return std::nullopt;
+}
+
+std::string fixed_text(Score number, int digits) {
+  char text[400];  // the largest number has 309 digits
+  return {
+      text,
+      std::to_chars(text, std::end(text), number.value(), std::chars_format::fixed, digits).ptr};
+}
+
+std::string coordinate_text(Score degrees) {
+  std::string text = fixed_text(degrees, 17);
+  text.erase(text.find_last_not_of('0') + 1);
+  if (text.ends_with('.')) {
+    return text.substr(0, text.size() - 1);
+  }
+  return text;
+}
+
+// Formats a distance with four decimals. Like Redis, it rounds distance * 10^4 to an integer first,
+// which can give a different last digit than formatting the distance directly.
+std::string distance_text(Score distance) {
+  return fixed_text(Score(std::rint(distance.value() * 1e4) / 1e4), 4);
+}
+
+}  // namespace quorate::redis

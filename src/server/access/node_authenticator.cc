@@ -1,0 +1,399 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/access/node_authenticator.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "server/access/node_access.h"
+#include "server/access/secrets.h"
+#include "state/registry.h"
+
+namespace quorate::server {
+namespace {
+
+constexpr size_t kRememberedMax = 10'000;
+// The maximum numbers of queued password checks: in total, for one client address, and for one user
+// at that address. Behind a load balancer, all clients share an address. With low limits, one
+// attacker could fill that address's share of the queue, and all other logins would be refused.
+// With these high limits, they are only delayed.
+constexpr size_t kChecksMax = 2'048;
+constexpr size_t kChecksPerAddress = 1'024;
+constexpr size_t kChecksPerUser = 256;
+// How long a user's logins from one address bypass the cache of verified passwords, after a login
+// was refused because the queue of password checks was full. Without this, an attacker could fill
+// the queue and then test guesses without the slow hash: a wrong guess would be refused at once,
+// and the right one accepted from the cache.
+constexpr Duration kUncachedAfterRefusal = Duration::seconds(1);
+
+constexpr Duration kConfirmInterval = Duration::seconds(1);
+// A node serves clients for this long after a confirmation, which is enough for several elections.
+constexpr Duration kConfirmationLasts = Duration::seconds(10);
+
+// A dummy hash for unknown users, so that the response time does not reveal which users exist.
+constexpr std::string_view kNobodysHash =
+    "scrypt$14$8$1$AAAAAAAAAAAAAAAAAAAAAA==$AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=";
+
+Status wrong_credentials() {
+  return {Code::kUnauthenticated, "the user name, password or token is wrong"};
+}
+
+Status too_many_checks() {
+  return {Code::kResourceExhausted, "too many passwords are being checked; try later"};
+}
+
+std::string key_of(meta::PrincipalKind kind, std::string_view name) {
+  return std::string(1, static_cast<char>(kind)).append(name);
+}
+
+std::string home_keyspace(const meta::Principal& principal) {
+  for (const meta::Grant& grant : principal.grants) {
+    if (grant.service == state::ServiceId::kKv || grant.service == state::ServiceId::kNode) {
+      const bool is_named = grant.service == state::ServiceId::kKv && grant.scope != "*" &&
+                            grant.scope != Caller::kDefaultScopeName;
+      return is_named ? grant.scope : "";
+    }
+  }
+  return "";
+}
+
+}  // namespace
+
+std::optional<TokenParts> parse_token(std::string_view token) {
+  if (!token.starts_with(kTokenPrefix)) {
+    return std::nullopt;
+  }
+  token.remove_prefix(kTokenPrefix.size());
+  const size_t at = token.rfind('_');
+  if (at == std::string_view::npos || at == 0) {
+    return std::nullopt;
+  }
+  return TokenParts{token.substr(0, at), token.substr(at + 1)};
+}
+
+std::string make_token(std::string_view name, std::string_view secret) {
+  return std::string(kTokenPrefix).append(name).append("_").append(secret);
+}
+
+CallerRef caller_of(const meta::Principal& principal, const meta::State& state) {
+  std::vector<Caller::Grant> grants;
+  for (const meta::Grant& grant : principal.grants) {
+    Caller::Grant made;
+    made.service = static_cast<uint8_t>(grant.service);
+    made.prefix = grant.prefix;
+    made.rights = grant.rights;
+    made.denied = grant.denied;
+    made.every_scope = grant.scope == "*" || grant.service == state::ServiceId::kNode;
+    if (made.every_scope && !grant.scope.empty() && grant.scope != "*") {
+      continue;  // a scope without a service, which the API once accepted, grants nothing
+    }
+    const bool is_default = grant.scope.empty() || grant.scope == Caller::kDefaultScopeName;
+    if (!made.every_scope && !is_default) {
+      const auto object = state.object(grant.service, grant.scope);
+      if (!object) {
+        continue;  // grants nothing until the object exists
+      }
+      made.scope = object->id;
+    }
+    grants.push_back(std::move(made));
+  }
+  return std::make_shared<const Caller>(principal.name, std::move(grants));
+}
+
+NodeAuthenticator::NodeAuthenticator(const Dependencies& deps, std::string_view root_token)
+    : deps_(deps),
+      root_hash_(root_token.empty() ? "" : hash_token(root_token)),
+      root_(std::make_shared<const Caller>(
+          "root", std::vector<Caller::Grant>{{Caller::kEveryService, true, 0, "", rights::kAll}})),
+      salt_(random_bytes(32)) {}
+
+void NodeAuthenticator::note(std::string_view caller, std::string_view peer,
+                             std::string_view action, std::string_view outcome) {
+  const bool turned_away = outcome == "401" || outcome == "403" || outcome == "refused";
+  deps_.audit.note({caller, peer, action, outcome, turned_away});
+}
+
+// The root token cannot be revoked, so it can save the data even if the meta group is lost.
+Status NodeAuthenticator::may_trust(const Caller& caller) const {
+  if (&caller != root_.get() && deps_.node.requests().refuses_clients()) {
+    return Status(Code::kUnavailable,
+                  node::Requests::kRightsUnconfirmed + std::string(", or use the root token"));
+  }
+  return Status::success();
+}
+
+Status NodeAuthenticator::may_change() const {
+  if (deps_.audit.failed()) {
+    return Status(Code::kUnavailable,
+                  "this node cannot write its audit log, so it rejects all changes");
+  }
+  return Status::success();
+}
+
+void NodeAuthenticator::poll(Instant now) {
+  const node::Group* const replica = deps_.node.group(meta::kMetaGroup);
+  if (confirmation_ != nullptr && confirmation_->is_answered) {
+    const MetaIndexRequest last = *confirmation_;
+    const bool is_applied = last.index.has_value() && replica != nullptr &&
+                            replica->applied() >= *last.index && deps_.placement.state() != nullptr;
+    if (is_applied) {
+      on_confirmed(last.asked, now);
+    }
+    if (is_applied || !last.index.has_value() || now - last.asked >= kConfirmationLasts) {
+      confirmation_.reset();
+    }
+  }
+  node::Requests& requests = deps_.node.requests();
+  if (confirmation_ == nullptr && now >= confirmed_at_ + kConfirmInterval) {
+    confirmation_ = std::make_shared<MetaIndexRequest>(MetaIndexRequest{now});
+    const std::string nothing = state::encode_ready_query({});
+    requests.query({.group = meta::kMetaGroup,
+                    .service = state::ServiceId::kMeta,
+                    .mode = {},
+                    .body = nothing,
+                    .timeout = kConfirmationLasts / 2,
+                    .is_internal = true},
+                   [own = confirmation_](const Status& status, std::string_view,
+                                         const state::AnswerOrigin& origin) {
+                     own->is_answered = true;
+                     own->index = status.ok() ? std::optional(origin.index) : std::nullopt;
+                   });
+  }
+  if (deps_.placement.state() != nullptr) {  // until then, the node must be able to join
+    requests.serve_clients_until(serves_until_);
+  }
+}
+
+// If a revoked client was admitted meanwhile, the node waits until the connections have noticed
+// that. Otherwise the client's retries, waits and watches would now succeed.
+void NodeAuthenticator::on_confirmed(Instant as_of, Instant now) {
+  confirmed_at_ = as_of;
+  for (const auto& [principal, earlier] : std::exchange(unconfirmed_, {})) {
+    const CachedLogin* const known = load(principal.first, principal.second);
+    if (known == nullptr || known->hash != earlier.hash ||
+        !known->caller->keeps_grants_of(*earlier.caller)) {
+      resumes_at_ = now + kRecheckInterval * 2 + kRecheckTimeout;
+    }
+  }
+  if (now >= resumes_at_) {
+    serves_until_ = as_of + kConfirmationLasts;
+  }
+}
+
+const NodeAuthenticator::CachedLogin* NodeAuthenticator::find(Kind kind, const std::string& name) {
+  const CachedLogin* const known = load(kind, name);
+  if (known != nullptr && deps_.clock.now() >= serves_until_) {
+    deps_.node.requests().serve_clients_until(serves_until_);  // the first poll may be yet to come
+    unconfirmed_.try_emplace({kind, name}, *known);
+  }
+  return known;
+}
+
+const NodeAuthenticator::CachedLogin* NodeAuthenticator::load(Kind kind, const std::string& name) {
+  const meta::State* const state = deps_.placement.state();
+  if (state == nullptr) {
+    return nullptr;
+  }
+  const std::string key = key_of(kind, name);
+  const auto at = known_.find(key);
+  if (at != known_.end() && at->second.generation == state->map().generation) {
+    return &at->second;
+  }
+  const std::optional<meta::Principal> principal = state->principal(kind, name);
+  if (!principal) {
+    known_.erase(key);
+    return nullptr;
+  }
+  if (known_.size() >= kRememberedMax) {
+    known_.clear();
+  }
+  CachedLogin& fresh = known_[key];
+  fresh = {state->map().generation, caller_of(*principal, *state), principal->hash,
+           principal->expires_at, home_keyspace(*principal)};
+  return &fresh;
+}
+
+// Returns true if the secret must be checked as a token, not as a password. Redis's "AUTH secret"
+// implies the user "default", and its secret may be a token or a password. If that user does not
+// exist, the secret is always treated as a token, so that a wrong secret costs no slow password
+// check.
+bool NodeAuthenticator::is_token(const listener::Credentials& credentials) {
+  if (credentials.user != listener::Credentials::kDefaultUser) {
+    return credentials.user.empty();
+  }
+  return (deps_.placement.state() != nullptr && find(Kind::kUser, credentials.user) == nullptr) ||
+         admit_token(credentials.secret).ok();
+}
+
+std::string NodeAuthenticator::home_of(const listener::Credentials& credentials,
+                                       const Caller& caller) {
+  const CachedLogin* const known =
+      find(is_token(credentials) ? Kind::kToken : Kind::kUser, caller.name());
+  if (known == nullptr) {
+    return "";
+  }
+  return known->home;
+}
+
+void NodeAuthenticator::admit(const listener::Credentials& credentials, std::string_view peer,
+                              Admitted done) {
+  // A stale replica may lack a new user or token, so the client must try another node. A recheck,
+  // which has no peer, still fails for good: this replica has known the user before.
+  if (!peer.empty() && deps_.placement.state() != nullptr &&
+      (confirmed_at_ == Instant() || deps_.clock.now() >= confirmed_at_ + kConfirmationLasts)) {
+    done = [this, peer = std::string(peer),
+            done = std::move(done)](Result<CallerRef> caller) mutable {
+      if (caller.status().code() == Code::kUnauthenticated) {
+        note("", peer, "login", "refused");
+        caller = Status(Code::kUnavailable, "the credentials may be wrong, but " +
+                                                std::string(node::Requests::kRightsUnconfirmed));
+      }
+      done(std::move(caller));
+    };
+  }
+  if (is_token(credentials)) {
+    done(admit_token(credentials.secret));
+  } else if (deps_.placement.state() == nullptr) {
+    done(Status(Code::kUnavailable, "this node does not know the cluster's users yet"));
+  } else if (std::max(credentials.user.size(), credentials.secret.size()) >
+             NodeAccess::kPasswordBytesMax) {
+    // Oversized credentials are rejected at once, which bounds the memory of the queued checks.
+    done(wrong_credentials());
+  } else {
+    admit_user(credentials, peer, std::move(done));
+  }
+}
+
+Result<CallerRef> NodeAuthenticator::admit_token(std::string_view token) {
+  const std::string whole = hash_token(token);
+  if (!root_hash_.empty() && equal_in_constant_time(whole, root_hash_)) {
+    return root_;
+  }
+  const std::optional<TokenParts> parts = parse_token(token);
+  if (!parts) {
+    return wrong_credentials();
+  }
+  if (deps_.placement.state() == nullptr) {
+    return Status(Code::kUnavailable, "this node does not know the cluster's tokens yet");
+  }
+  const CachedLogin* const known = find(Kind::kToken, std::string(parts->name));
+  if (known == nullptr || !equal_in_constant_time(hash_token(parts->secret), known->hash)) {
+    return wrong_credentials();
+  }
+  if (known->expires_at <= deps_.clock.wall()) {
+    return Status(Code::kUnauthenticated, "the token has expired");
+  }
+  return known->caller;
+}
+
+void NodeAuthenticator::admit_user(const listener::Credentials& credentials, std::string_view peer,
+                                   Admitted done) {
+  const CachedLogin* const known = find(Kind::kUser, credentials.user);
+  const std::string hash = known == nullptr ? std::string(kNobodysHash) : known->hash;
+  const std::string fingerprint = fingerprint_of(credentials);
+  const std::string address(peer.substr(0, peer.rfind(':')));
+  const auto uncached = uncached_until_.find({address, credentials.user});
+  const bool uses_cache = known != nullptr && (uncached == uncached_until_.end() ||
+                                               uncached->second <= deps_.clock.now());
+  const auto remembered = verified_.find(fingerprint);
+  if (uses_cache && remembered != verified_.end() && remembered->second == hash) {
+    done(known->caller);
+    return;
+  }
+  size_t of_address = 0;
+  size_t of_user = 0;
+  for (PasswordCheck& check : checks_) {
+    if (check.fingerprint == fingerprint && check.hash == hash) {
+      return check.waiting.push_back(std::move(done));
+    }
+    if (check.address == address) {
+      ++of_address;
+    }
+    if (check.address == address && check.credentials.user == credentials.user) {
+      ++of_user;
+    }
+  }
+  if (checks_.size() >= kChecksMax || of_address >= kChecksPerAddress ||
+      of_user >= kChecksPerUser) {
+    if (uses_cache && !peer.empty()) {
+      if (uncached_until_.size() >= kRememberedMax) {
+        uncached_until_.clear();
+      }
+      uncached_until_[{address, credentials.user}] = deps_.clock.now() + kUncachedAfterRefusal;
+    }
+    return done(too_many_checks());
+  }
+  checks_.push_back({fingerprint, address, credentials, hash});
+  checks_.back().waiting.push_back(std::move(done));
+  if (checks_.size() == 1) {
+    start_check();
+  }
+}
+
+void NodeAuthenticator::start_check() {
+  const auto on_checked = [this](bool matches) {
+    // The user may have been created or changed through another node during the check. If the
+    // stored hash is different now, check the password again.
+    PasswordCheck& check = checks_.front();
+    const CachedLogin* const known = find(Kind::kUser, check.credentials.user);
+    if (!matches && known != nullptr && known->hash != check.hash) {
+      check.hash = known->hash;
+      return start_check();
+    }
+    end_check(result_of_check(matches));
+  };
+  if (deps_.passwords.check(checks_.front().credentials.secret, checks_.front().hash, on_checked)) {
+    return;
+  }
+  // The PasswordWorker has refused the job, because its queue is full of new passwords to hash.
+  // Fail all waiting logins.
+  for (PasswordCheck& check : std::exchange(checks_, {})) {
+    for (Admitted& done : check.waiting) {
+      done(too_many_checks());
+    }
+  }
+}
+
+Result<CallerRef> NodeAuthenticator::result_of_check(bool matches) {
+  const PasswordCheck& check = checks_.front();
+  // Look the user up again: it may have been deleted, or got a new password, during the check.
+  const CachedLogin* const known = find(Kind::kUser, check.credentials.user);
+  if (!matches || known == nullptr || known->hash != check.hash) {
+    return wrong_credentials();
+  }
+  if (verified_.size() >= kRememberedMax) {
+    verified_.clear();
+  }
+  verified_[check.fingerprint] = check.hash;
+  return known->caller;
+}
+
+void NodeAuthenticator::end_check(const Result<CallerRef>& result) {
+  PasswordCheck ended = std::move(checks_.front());
+  checks_.pop_front();
+  // Serve addresses round-robin, and likewise the users of one address. The new order is: checks
+  // from other addresses, then other users at this address, then the user who was just served.
+  const auto rank = [&ended](const PasswordCheck& check) -> int {
+    if (check.address != ended.address) {
+      return 0;
+    }
+    if (check.credentials.user != ended.credentials.user) {
+      return 1;
+    }
+    return 2;
+  };
+  checks_.sort(
+      [&rank](const PasswordCheck& a, const PasswordCheck& b) { return rank(a) < rank(b); });
+  if (!checks_.empty()) {
+    start_check();
+  }
+  for (Admitted& done : ended.waiting) {
+    done(result);
+  }
+}
+
+std::string NodeAuthenticator::fingerprint_of(const listener::Credentials& credentials) const {
+  return sha256(salt_ + std::to_string(credentials.user.size()) + ":" + credentials.user +
+                credentials.secret);
+}
+
+}  // namespace quorate::server

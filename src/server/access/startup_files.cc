@@ -1,0 +1,119 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/access/startup_files.h"
+
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include <filesystem>
+#include <fstream>
+
+#include "listener/listener.h"
+#include "os/link.h"
+#include "server/access/certificates.h"
+
+namespace quorate::server {
+namespace {
+
+constexpr size_t kTokenBytesMin = 32;
+constexpr size_t kTokenBytesMax = 1024;
+
+}  // namespace
+
+Result<std::string> read_root_token(const std::string& path) {
+  if (path.empty()) {
+    return std::string();
+  }
+  const auto wrong = [&path](const std::string& what) {
+    return Status(Code::kInvalidArgument, "access.root_token_file: " + path + " " + what);
+  };
+  std::ifstream file(path);
+  struct stat about {};
+  if (!file || ::stat(path.c_str(), &about) != 0) {
+    return wrong("cannot be read");
+  }
+  if (S_ISDIR(about.st_mode)) {
+    return wrong("is a directory");
+  }
+  if ((about.st_mode & (S_IRWXG | S_IRWXO)) != 0) {
+    return wrong("is accessible to other users: restrict it with chmod 600");
+  }
+  std::string token;
+  std::getline(file, token);
+  if (token.size() < kTokenBytesMin || token.size() > kTokenBytesMax) {
+    return wrong("must hold a line of 32 to 1024 characters");
+  }
+  return token;
+}
+
+namespace {
+
+// Checks that the data directory is writable. If it does not exist yet, checks its nearest existing
+// ancestor.
+Status check_directory(const std::string& data) {
+  std::error_code error;
+  std::filesystem::path path = std::filesystem::absolute(data, error);
+  while (!std::filesystem::exists(path, error) && path.has_relative_path()) {
+    path = path.parent_path();
+  }
+  const auto wrong = [&](const std::string& what) {
+    return Status(Code::kInvalidArgument, "data: " + path.string() + " " + what);
+  };
+  if (!std::filesystem::is_directory(path, error)) {
+    return wrong("is not a directory");
+  }
+  if (::access(path.c_str(), W_OK | X_OK) != 0) {
+    return wrong("cannot be written");
+  }
+  return Status::success();
+}
+
+}  // namespace
+
+Status check_acceptance(const StartupFiles& files) {
+  const auto context = os::make_tls({files.authority, files.certificate, files.key});
+  Status status;
+  if (context.ok()) {
+    status = os::check_own_certificate(**context, files.node);
+  }
+  if (!status.ok()) {
+    return status.saying("other nodes refuse the certificate " + files.certificate + ", because " +
+                         status.message());
+  }
+  return status;
+}
+
+Status check_files(const StartupFiles& files) {
+  std::string problems;
+  const auto collect = [&problems](const Status& status, const std::string& prefix) {
+    if (!status.ok()) {
+      if (!problems.empty()) {
+        problems += "\n";
+      }
+      problems += prefix + status.message();
+    }
+  };
+  collect(check_directory(files.data), "");
+  if (!files.certificate.empty()) {
+    const Status between = os::make_tls({files.authority, files.certificate, files.key}).status();
+    collect(between, "tls: ");
+    const Result<int64_t> days = days_left(files.certificate);
+    collect(days.ok() && *days < 0
+                ? Status(Code::kInvalidArgument,
+                         files.certificate + " has expired: other nodes and clients refuse it")
+                : check_acceptance(files),
+            "tls: ");
+    if (between.ok()) {
+      collect(listener::Tls::load({files.certificate, files.key, files.authority}).status(),
+              "tls: ");
+    }
+  }
+  if (files.root_token.has_value()) {
+    collect(read_root_token(*files.root_token).status(), "");
+  }
+  if (!problems.empty()) {
+    return Status(Code::kInvalidArgument, problems);
+  }
+  return Status::success();
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,157 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/cluster_event_logger.h"
+
+#include <algorithm>
+#include <utility>
+#include <vector>
+
+#include "server/quorum_risks.h"
+
+namespace quorate::server {
+
+void ClusterEventLogger::observe(const http::ClusterStatus& status) {
+  // If the cluster's identity is empty, the node has no cluster map yet and knows only its
+  // configuration.
+  if (!status.identity.empty()) {
+    check_peers(status);
+    check_leaders(status);
+    check_warnings(status);
+  }
+}
+
+void ClusterEventLogger::check_peers(const http::ClusterStatus& status) {
+  const bool is_first = peers_.empty();
+  for (const http::NodeStatus& node : status.nodes) {
+    Peer& peer = peers_.try_emplace(node.id, Peer{is_first ? node.state : "", true}).first->second;
+    if (std::exchange(peer.state, node.state) != node.state) {
+      log_.info("member",
+                {{"node", node.id.value()}, {"state", node.state}, {"raft", node.raft_address}});
+      if (node.evicted) {
+        log_.warning(
+            "evicted",
+            {{"node", node.id.value()},
+             {"what", "the node has been dead for too long; its replicas move to other nodes"}});
+      }
+    }
+    const bool is_expected = node.state == "active" || node.state == "draining";
+    if (!is_expected || std::exchange(peer.alive, node.alive) == node.alive) {
+      continue;
+    }
+    if (node.alive) {
+      log_.info("peer", {{"node", node.id.value()}, {"what", "it responds again"}});
+    } else {
+      log_.warning("peer", {{"node", node.id.value()},
+                            {"raft", node.raft_address},
+                            {"what", "it does not respond"}});
+    }
+  }
+}
+
+void ClusterEventLogger::check_leaders(const http::ClusterStatus& status) {
+  std::map<std::pair<NodeId, NodeId>, std::vector<GroupId>> moved;  // by old and new leader
+  for (const http::GroupStatus& group : status.groups) {
+    if (group.leader.none()) {
+      continue;
+    }
+    const NodeId before = std::exchange(leaders_[group.id], group.leader);
+    if (!before.none() && before != group.leader) {
+      moved[{before, group.leader}].push_back(group.id);
+    }
+  }
+  for (const auto& [nodes, groups] : moved) {
+    log_.info("leader", {{"node", nodes.second.value()},
+                         {"before", nodes.first.value()},
+                         {"groups", list_of_groups(groups)}});
+  }
+}
+
+// Logs a warning once it has appeared in several polls in a row. While replicas move, the warnings
+// change with each poll and would flood the log.
+void ClusterEventLogger::check_warnings(const http::ClusterStatus& status) {
+  constexpr int kStablePolls = 5;
+  std::map<std::string, int> seen;
+  for (const std::string& warning : status.warnings) {
+    seen[warning] = std::min(warnings_[warning], kStablePolls) + 1;
+    if (seen[warning] == kStablePolls) {
+      log_.warning("layout", {{"what", warning}});
+    }
+  }
+  warnings_ = std::move(seen);
+}
+
+void ClusterEventLogger::observe(const node::Counters& counters,
+                                 const node::BackgroundFailures& retries, Instant now) {
+  if (const uint64_t before = std::exchange(snapshots_installed_, counters.snapshots_installed);
+      before != snapshots_installed_) {
+    log_.info("rebuild", {{"replicas", snapshots_installed_ - before},
+                          {"what", "the replicas were replaced by snapshots from their leaders"}});
+  }
+  if (std::exchange(checksum_mismatches_, counters.checksum_mismatches) !=
+      counters.checksum_mismatches) {
+    log_.error("diverged", {{"why", "the state of a replica differs from that of its leader"}});
+  }
+  if (const uint64_t before = std::exchange(slow_disk_transfers_, counters.slow_disk_transfers);
+      before != slow_disk_transfers_) {
+    log_.warning(
+        "slow_disk",
+        {{"groups", slow_disk_transfers_ - before},
+         {"what", "the leadership of these groups moves to nodes whose disks sync much faster"}});
+  }
+  if (flow_control_.count != counters.flow_control_pauses && now >= flow_control_.again) {
+    log_.warning("flow_control", {{"pauses", counters.flow_control_pauses - flow_control_.count},
+                                  {"follower", counters.slow_follower.value()},
+                                  {"what",
+                                   "writes are slowed down, because a follower cannot apply the "
+                                   "log fast enough; check its CPU"}});
+    flow_control_ = {counters.flow_control_pauses, now + kBetweenRetries};
+  }
+  if (throttled_.count != counters.throttled_micros && now >= throttled_.again) {
+    log_.warning("throttled", {{"delay_ms", (counters.throttled_micros - throttled_.count) / 1'000},
+                               {"what",
+                                "writes are slowed down, because the snapshots of a replica cannot "
+                                "keep up with the log"}});
+    throttled_ = {counters.throttled_micros, now + kBetweenRetries};
+  }
+  for (const auto& [work, kind] : retries.kinds) {
+    LogThrottle& told = retries_[work];
+    if (told.count != kind.count && now >= told.again) {
+      log_.warning(
+          "retry",
+          {{"work", work}, {"failures", kind.count - told.count}, {"why", kind.last.message()}});
+      told = {kind.count, now + kBetweenRetries};
+    }
+  }
+}
+
+void ClusterEventLogger::observe_halts(const std::map<GroupId, std::string>& halted) {
+  for (const auto& [group, why] : halted) {
+    if (!halted_.contains(group) || halted_.at(group) != why) {
+      log_.error("halted", {{"group", group.value()}, {"why", why}});
+    }
+  }
+  for (const auto& [group, why] : halted_) {
+    if (!halted.contains(group)) {
+      log_.warning("resumed", {{"group", group.value()}});
+    }
+  }
+  halted_ = halted;
+}
+
+void ClusterEventLogger::observe_clock(const env::Clock& clock) {
+  constexpr Duration kStepMin = Duration::seconds(1);
+  const Instant now = clock.now();
+  const Duration offset = Duration::micros(clock.wall().micros()) - Duration::nanos(now.nanos());
+  if (clock.now() - now > kStepMin / 10) {
+    return;  // the process was suspended between the clock readings, so they are not comparable
+  }
+  const Duration step = offset - std::exchange(clock_offset_, offset).value_or(offset);
+  if (step >= kStepMin || step <= Duration() - kStepMin) {
+    log_.warning("clock", {{"step_ms", step.millis()},
+                           {"what",
+                            "the system clock has jumped. If the clocks of most nodes agree, the "
+                            "cluster's time adjusts, which takes up to eight times as long as the "
+                            "jump. Until then, absolute expiry times may be refused"}});
+  }
+}
+
+}  // namespace quorate::server

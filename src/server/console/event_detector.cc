@@ -1,0 +1,301 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/console/event_detector.h"
+
+#include <algorithm>
+#include <utility>
+
+#include "base/text.h"
+#include "server/all_services.h"
+
+namespace quorate::server {
+
+namespace {
+
+using Severity = Event::Severity;
+
+// A group is reported only if it has no leader for this long. That is enough for several elections,
+// so a normal failover is not reported as an outage.
+constexpr Duration kLeaderlessGrace = Duration::seconds(2);
+// To avoid duplicate events, only the meta group's leader records that a node went down or came
+// back. Every other node remembers the change for this long, in case it becomes that leader and
+// must record the event. In addition, a node records no such events for this long after its own
+// startup.
+constexpr Duration kOthersRecord = Duration::seconds(5);
+constexpr Duration kBehind = Duration::seconds(1);
+
+std::string title_of(NodeId node) { return "Node " + std::to_string(node.value()); }
+
+std::string count_of(uint64_t count, const std::string& one, const std::string& many) {
+  return std::to_string(count) + " " + (count == 1 ? one : many);
+}
+
+// Formats groups for a title, such as "group 41", "groups 3, 7 and 12" or "14 groups".
+std::string text_of(const std::vector<GroupId>& groups) {
+  constexpr size_t kNamed = 4;
+  if (groups.size() > kNamed) {
+    return std::to_string(groups.size()) + " groups";
+  }
+  std::string text = groups.size() == 1 ? "group " : "groups ";
+  for (size_t i = 0; i < groups.size(); ++i) {
+    if (i != 0) {
+      text += i + 1 == groups.size() ? " and " : ", ";
+    }
+    text += std::to_string(groups[i].value());
+  }
+  return text;
+}
+
+std::string seconds_of(Duration duration) {
+  const int64_t tenths = (duration.millis() + 50) / 100;
+  if (tenths >= 100) {
+    return std::to_string(tenths / 10) + " s";
+  }
+  return std::to_string(tenths / 10) + "." + std::to_string(tenths % 10) + " s";
+}
+
+void replace(std::string& text, std::string_view mark, const std::string& value) {
+  if (const size_t at = text.find(mark); at != text.npos) {
+    text.replace(at, mark.size(), value);
+  }
+}
+
+bool is_alive(const http::ClusterStatus& status, NodeId node) {
+  return std::any_of(status.nodes.begin(), status.nodes.end(),
+                     [node](const http::NodeStatus& row) { return row.id == node && row.alive; });
+}
+
+bool records_nodes(const http::ClusterStatus& status) { return status.meta_leader == status.node; }
+
+}  // namespace
+
+std::vector<Event> EventDetector::update(StatusUpdate update) {
+  events_.clear();
+  if (begun_ == Instant::never()) {
+    begun_ = update.now;
+    Event& event = add(Severity::kNote, "started", title_of(update.status.node) + " started",
+                       "Version " + update.status.version);
+    if (update.status.start_damages != 0) {
+      event.weight = Severity::kWarning;
+      event.detail +=
+          "; " + count_of(update.status.start_damages, "corrupted section", "corrupted sections") +
+          " on its disk";
+    }
+  }
+  check_nodes(update);
+  check_leaders(update);
+  check_leaderless(update);
+  check_incidents(update);
+  return std::exchange(events_, {});
+}
+
+Event& EventDetector::add(Severity weight, std::string kind, std::string title,
+                          std::string detail) {
+  Event& event = events_.emplace_back();
+  event.weight = weight;
+  event.kind = std::move(kind);
+  event.title = std::move(title);
+  event.detail = std::move(detail);
+  return event;
+}
+
+void EventDetector::check_leaders(const StatusUpdate& update) {
+  std::vector<GroupId> won;
+  std::vector<NodeId> before;
+  for (const http::GroupStatus& group : update.status.groups) {
+    if (group.leader.none()) {
+      continue;
+    }
+    NodeId& leader = leaders_[group.id];
+    if (group.leader == update.status.node && leader != group.leader) {
+      won.push_back(group.id);
+      if (!leader.none() && std::find(before.begin(), before.end(), leader) == before.end()) {
+        before.push_back(leader);
+      }
+    }
+    leader = group.leader;
+  }
+  if (won.empty()) {
+    return;
+  }
+  std::string detail;
+  for (const NodeId node : before) {
+    if (!detail.empty()) {
+      detail += ". ";
+    }
+    detail += title_of(node);
+    if (!is_alive(update.status, node)) {
+      detail += " does not respond";
+    } else if (won.size() == 1) {
+      detail += " led it before";
+    } else {
+      detail += " led before";
+    }
+  }
+  add(Severity::kNote, "leader", title_of(update.status.node) + " leads " + text_of(won),
+      std::move(detail));
+}
+
+// Reports groups without a leader. Only a group's first live voter does so, to avoid duplicate
+// events.
+void EventDetector::check_leaderless(const StatusUpdate& update) {
+  std::vector<GroupId> lost;
+  std::string detail;
+  for (const http::GroupStatus& group : update.status.groups) {
+    if (!group.leader.none() || group.voters.empty()) {
+      leaderless_.erase(group.id);
+      continue;
+    }
+    Instant& since = leaderless_.try_emplace(group.id, update.now).first->second;
+    if (since == Instant::never() || update.now - since <= kLeaderlessGrace) {
+      continue;
+    }
+    since = Instant::never();
+    const auto alive = [&update](NodeId node) { return is_alive(update.status, node); };
+    const auto first = std::find_if(group.voters.begin(), group.voters.end(), alive);
+    if (first != group.voters.end() && *first == update.status.node) {
+      lost.push_back(group.id);
+      const auto dead = group.voters.size() - static_cast<size_t>(std::count_if(
+                                                  group.voters.begin(), group.voters.end(), alive));
+      const std::string all = count_of(group.voters.size(), "replica", "replicas");
+      if (dead == 0) {
+        detail = "All " + all + " respond, but some may be halted or have lost data";
+      } else {
+        detail = std::to_string(dead) + " of " + all + " do not respond";
+      }
+    }
+  }
+  if (!lost.empty()) {
+    const std::string verb = lost.size() == 1 ? " has no leader" : " have no leader";
+    std::string title = text_of(lost) + verb;
+    if (title[0] == 'g') {
+      title[0] = 'G';
+    }
+    add(Severity::kFailure, "leaderless", std::move(title), std::move(detail));
+  }
+}
+
+void EventDetector::check_nodes(const StatusUpdate& update) {
+  const bool records = records_nodes(update.status);
+  const bool is_first = nodes_.empty();
+  std::map<NodeId, Node> gone = std::exchange(nodes_, {});
+  for (const http::NodeStatus& now : update.status.nodes) {
+    if (now.state == "removed") {
+      continue;  // a removed node stays in the cluster map only so that it can be rejected
+    }
+    const auto known = gone.find(now.id);
+    Node& node = nodes_[now.id];
+    if (known != gone.end()) {
+      node = std::move(known->second);
+      gone.erase(known);
+    } else {
+      node.state = now.state;
+      node.alive = now.alive;
+      if (records && !is_first) {
+        add(Severity::kNote, "joined", title_of(now.id) + " joined", now.raft_address);
+      }
+    }
+    if (records && node.state != now.state && now.state == "draining") {
+      add(Severity::kNote, "leaving",
+          title_of(now.id) + (now.evicted ? " is being replaced" : " is leaving"),
+          "Its groups are moved to other nodes");
+    }
+    node.state = now.state;
+    check_liveness(now, node, update);
+    check_lag(now, node, update);
+  }
+  for (const auto& [id, node] : gone) {
+    if (records) {
+      add(Severity::kNote, "removed", title_of(id) + " was removed");
+    }
+  }
+}
+
+void EventDetector::check_liveness(const http::NodeStatus& now, Node& node,
+                                   const StatusUpdate& update) {
+  if (now.alive == node.alive) {
+    node.changed_at = Instant::never();
+    return;
+  }
+  if (node.changed_at == Instant::never()) {
+    node.changed_at = update.now;
+  }
+  if (update.now - begun_ >= kOthersRecord && records_nodes(update.status)) {
+    const std::string name = title_of(now.id);
+    if (now.alive) {
+      add(Severity::kNote, "up", name + " responds again");
+    } else {
+      const auto led = static_cast<uint64_t>(
+          std::count_if(leaders_.begin(), leaders_.end(),
+                        [&now](const auto& group) { return group.second == now.id; }));
+      add(Severity::kWarning, "down", name + " does not respond",
+          led == 0 ? "" : "It led " + count_of(led, "group", "groups"));
+    }
+  } else if (update.now - begun_ >= kOthersRecord && update.now - node.changed_at < kOthersRecord) {
+    return;  // this node may still become the meta leader, and must then record the change
+  }
+  node.alive = now.alive;
+  node.changed_at = Instant::never();
+}
+
+void EventDetector::check_lag(const http::NodeStatus& now, Node& node, const StatusUpdate& update) {
+  const auto lag = update.lags.find(now.id);
+  const bool is_behind = lag != update.lags.end() && lag->second >= kBehind && now.alive;
+  if (is_behind && node.behind_since == Instant::never()) {
+    node.behind_since = update.now - lag->second;
+  }
+  if (is_behind != node.is_behind && records_nodes(update.status)) {
+    const std::string name = title_of(now.id);
+    if (is_behind) {
+      add(Severity::kWarning, "behind", name + " is falling behind",
+          "It lacks entries that are " + seconds_of(lag->second) + " old");
+    } else if (now.alive) {
+      add(Severity::kNote, "caught_up", name + " has caught up",
+          "It was behind for " + seconds_of(update.now - node.behind_since));
+    }
+  }
+  node.is_behind = is_behind;
+  if (!is_behind) {
+    node.behind_since = Instant::never();
+  }
+}
+
+void EventDetector::check_incidents(StatusUpdate& update) {
+  std::map<Place, LedGroupTotals> before = std::exchange(led_, {});
+  for (const auto& [place, total] : update.incidents) {
+    const auto known = before.find(place);
+    // A group's leader records an event when an incident counter grows. A new leader's first poll
+    // only reads the counters, because the previous leader has recorded the earlier incidents.
+    const bool is_first = known == before.end();
+    LedGroupTotals& led = led_[place];
+    if (!is_first) {
+      led = std::move(known->second);
+    }
+    if (total == led.total || update.now < led.quiet_until) {
+      continue;
+    }
+    led.total = total;
+    std::map<std::string, uint64_t> counts = std::exchange(led.counts, {});
+    for (const verb::IncidentCount& incident : update.list_incidents(place)) {
+      led.counts[incident.name] = incident.count;
+      if (!is_first && incident.count > counts[incident.name]) {
+        report(place.second, incident, incident.count - counts[incident.name]);
+        led.quiet_until = update.now + info_of(place.second).incident_text.pause;
+      }
+    }
+  }
+}
+
+void EventDetector::report(state::ServiceId service, const verb::IncidentCount& incident,
+                           uint64_t grown) {
+  const verb::IncidentText& text = info_of(service).incident_text;
+  const std::string& name = incident.name;
+  std::string title(grown == 1 ? text.one : text.many);
+  replace(title, "{count}", std::to_string(grown));
+  replace(title, "{name}", is_plain_text(name) ? name : percent_encode(name));
+  Event& event = add(text.is_failure ? Severity::kFailure : Severity::kWarning,
+                     std::string(text.kind), std::move(title), incident.detail);
+  event.service = service;
+  event.name = name;
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,339 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/memory_monitor.h"
+
+#include <algorithm>
+#include <string>
+#include <utility>
+
+#include "base/text.h"
+#include "meta/state.h"
+#include "server/all_services.h"
+#include "server/set_metric.h"
+
+namespace quorate::server {
+namespace {
+
+// Freed memory is returned to the system only if the state has shrunk by this much. A smaller
+// amount would soon be reused.
+constexpr uint64_t kReturnedBytesMin = 32 * 1024 * 1024;
+constexpr Duration kIdleAfter = Duration::seconds(1);
+
+// Each poll measures the memory of every Raft group, so each group lengthens the poll interval.
+constexpr Duration kPausePerGroup = Duration::micros(250);
+
+// Commands that drain queues may need a little memory, but help to free more, so they may exceed
+// the memory limit by a reserve. The reserve is 1/kDrainReserveParts of the limit, but at least
+// kDrainReserveBytesMin. That minimum covers the writes that may be accepted between two
+// measurements of the memory.
+constexpr uint64_t kDrainReserveParts = 8;
+constexpr uint64_t kDrainReserveBytesMin = 32 * 1024 * 1024;
+
+// One poll evicts at most this many bytes. If the limit was set too low by mistake, the operator
+// can then raise it before all keys are gone.
+constexpr uint64_t kShrinkStepBytes = 256 * 1024 * 1024;
+constexpr Duration kShrinkTimeout = Duration::seconds(2);
+constexpr Duration kConfirmationLifetime = Duration::seconds(1);
+// The time that the other nodes need to notice a new memory limit, and to report whether they
+// exceed it.
+constexpr Duration kLimitSpreadTime = Duration::millis(500);
+constexpr Duration kEvictionLogInterval = Duration::seconds(60);
+
+// The name under which the meta group stores the memory limit, as a decimal number.
+constexpr char kLimitObject[] = "maxmemory";
+
+// Returns the command that stores the memory limit in the meta group. `found` is the result of
+// looking up the stored limit.
+Result<meta::Command> limit_command(const meta::Answer& found, uint64_t bytes) {
+  if (found.status().code() == Code::kNotFound) {
+    return meta::Command(
+        meta::CreateObject{state::ServiceId::kNode, kLimitObject, 1, std::to_string(bytes)});
+  }
+  RETURN_IF_ERROR(found);
+  const auto* const stored = std::get_if<meta::ObjectFound>(&*found);
+  if (stored == nullptr) {
+    return Status(Code::kCorrupted, "unexpected response type");
+  }
+  return meta::Command(meta::ChangeObject{state::ServiceId::kNode, kLimitObject, stored->object.id,
+                                          stored->object.options, std::to_string(bytes)});
+}
+
+}  // namespace
+
+void MemoryMonitor::poll(Instant now) {
+  if (now < next_check_at_) {
+    return;
+  }
+  now_ = now;
+  const std::vector<GroupId> groups = deps_.node.group_ids();
+  next_check_at_ =
+      now + std::min(kPausePerGroup * static_cast<int64_t>(groups.size()), Duration::seconds(1));
+  check(groups);
+  evict(groups);
+  return_freed();
+  if (usage_.evicted_keys > evicted_keys_logged_ && now >= next_eviction_log_at_) {
+    next_eviction_log_at_ = now + kEvictionLogInterval;
+    const uint64_t keys =
+        usage_.evicted_keys - std::exchange(evicted_keys_logged_, usage_.evicted_keys);
+    deps_.log.info("evicted",
+                   {{"keys", keys}, {"state_bytes", usage_.used}, {"limit", bytes_max_}});
+  }
+}
+
+void MemoryMonitor::check(const std::vector<GroupId>& groups) {
+  update_limit();
+  usage_ = measure(groups);
+  used_peak_ = std::max(used_peak_, usage_.used);
+  refuse_growth();
+  publish_metrics();
+}
+
+// ---- the limit ----------------------------------------------------------------------------------
+
+void MemoryMonitor::set_cluster_limit(uint64_t bytes, UniqueFunction<void(const Status&)> done) {
+  if (bytes > limits_.highest) {
+    return done(Status(Code::kInvalidArgument,
+                       "the machine or control group of this node has room for at most " +
+                           std::to_string(limits_.highest) + " bytes"));
+  }
+  const ObjectLifetime::Observer alive = lifetime_.observe();
+  auto on_stored = [this, alive, bytes, done = std::move(done)](
+                       const meta::Answer& stored, const state::AnswerOrigin& origin) mutable {
+    if (stored.ok() && alive) {
+      cluster_limit_ = bytes;
+      cluster_limit_index_ = origin.index;
+      check(deps_.node.group_ids());
+    }
+    done(stored.status());
+  };
+  meta_.query(meta::GetObject{state::ServiceId::kNode, kLimitObject}, {},
+              [this, alive, bytes, on_stored = std::move(on_stored)](
+                  const meta::Answer& found, const state::AnswerOrigin&) mutable {
+                const Result<meta::Command> command = limit_command(found, bytes);
+                if (!command.ok()) {
+                  on_stored(command.status(), {});
+                } else if (alive) {
+                  meta_.apply(*command, std::move(on_stored));
+                }
+              });
+}
+
+void MemoryMonitor::update_limit() {
+  const state::LocalRead here = deps_.node.peek(meta::kMetaGroup, state::ServiceId::kMeta);
+  const auto* const catalogue = state::typed<meta::State>(here.machine);
+  if (catalogue != nullptr && here.origin.index >= cluster_limit_index_) {
+    const std::optional<meta::CatalogObject> object =
+        catalogue->object(state::ServiceId::kNode, kLimitObject);
+    if (!object.has_value() || !read_whole(object->options, cluster_limit_)) {
+      cluster_limit_ = 0;
+    }
+  }
+  const uint64_t wanted = cluster_limit_ > 0 ? cluster_limit_ : limits_.configured;
+  const uint64_t limit = std::min(wanted, limits_.highest);
+  const uint64_t before = std::exchange(bytes_max_, limit);
+  if (before == limit) {
+    return;
+  }
+  if (before != 0 && limit > before) {
+    peers_are_stale_until_ = now_ + kLimitSpreadTime;
+  }
+  const char* const source = cluster_limit_ > 0 ? "CONFIG SET maxmemory" : "configuration";
+  if (limit == wanted) {
+    deps_.log.info("memory", {{"limit", limit}, {"source", source}});
+  } else {
+    deps_.log.warning("memory", {{"limit", limit},
+                                 {"source", source},
+                                 {"what",
+                                  "the limit was lowered to three quarters of the memory of the "
+                                  "machine or control group"}});
+  }
+}
+
+// Returns true if a recent linearizable read has confirmed the memory limit, and starts another
+// read when needed. Eviction must not rely on the local replica of the meta group: after a restart
+// or a partition, that replica may still have an old, lower limit.
+bool MemoryMonitor::confirm_limit() {
+  if (now_ + kConfirmationLifetime / 2 >= confirmed_until_ &&
+      !std::exchange(is_confirming_, true)) {
+    meta_.query(meta::GetObject{state::ServiceId::kNode, kLimitObject}, {},
+                lifetime_.guard([this, asked_at = now_](const meta::Answer& found,
+                                                        const state::AnswerOrigin& origin) {
+                  is_confirming_ = false;
+                  const auto* const stored =
+                      found.ok() ? std::get_if<meta::ObjectFound>(&*found) : nullptr;
+                  cannot_confirm_ = stored == nullptr && found.status().code() != Code::kNotFound;
+                  if (stored != nullptr && origin.index >= cluster_limit_index_ &&
+                      read_whole(stored->object.options, cluster_limit_)) {
+                    cluster_limit_index_ = origin.index;
+                  }
+                  if (!cannot_confirm_) {
+                    confirmed_until_ = asked_at + kConfirmationLifetime;
+                  }
+                }),
+                /*is_internal=*/true);
+    update_limit();  // the read may have completed synchronously with a new limit
+  }
+  return now_ < confirmed_until_;
+}
+
+// ---- enforcing the limit ------------------------------------------------------------------------
+
+// The limit applies to the memory that the state uses, and not to the resident size of the process.
+// A limit on the resident size might be unreachable even by deleting keys, because the allocator
+// does not return all freed memory to the system.
+MemoryMonitor::Usage MemoryMonitor::measure(const std::vector<GroupId>& groups) const {
+  Usage usage;
+  for (const GroupId id : groups) {
+    const node::GroupState& replica = deps_.node.group(id)->state();
+    const state::GroupMachine& machine = replica.machine();
+    const uint64_t allocated = machine.memory_bytes();
+    usage.allocated += allocated;
+    usage.used += allocated;
+    // The data of a restore in progress counts as memory of the key-value service, because a
+    // restore is refused when that service is short of memory.
+    usage.of_service[static_cast<size_t>(state::ServiceId::kKv)] += machine.staged_bytes();
+    for (const verb::ServiceInfo& service : all_services()) {
+      const state::AnyMachine* const hosted = machine.service(service.id);
+      uint64_t bytes = hosted == nullptr ? 0 : hosted->memory_bytes();
+      if (const kv::State* const keys = state::typed<kv::State>(hosted)) {
+        const kv::State::MemoryStats memory = keys->memory();
+        usage.used -= bytes - memory.used_bytes;
+        if (!replica.is_halted()) {
+          usage.evictable += memory.evictable_bytes;
+        }
+        usage.evicted_keys += memory.evicted_keys;
+        usage.expired_keys += memory.expired_keys;
+        bytes = memory.used_bytes;
+      }
+      usage.of_service[static_cast<size_t>(service.id)] += bytes;
+    }
+  }
+  return usage;
+}
+
+// Asks the groups to evict keys, each in proportion to its evictable bytes. That includes groups in
+// which this node is a follower, because this node may have less memory than their leaders. A node
+// that is still replaying its log requests no eviction, because its state is out of date.
+void MemoryMonitor::evict(const std::vector<GroupId>& groups) {
+  const bool is_replaying = deps_.node.peers().report_of(deps_.node.id()).is_behind &&
+                            deps_.node.replicas().halted().empty();
+  if (usage_.used <= bytes_max_ || usage_.evictable == 0 || is_replaying) {
+    return;
+  }
+  // The local copy of the limit may be stale, so confirm it and compare again before evicting.
+  if (!confirm_limit() || usage_.used <= bytes_max_) {
+    return;
+  }
+  const uint64_t excess = std::min(usage_.used - bytes_max_, kShrinkStepBytes);
+  const double part = static_cast<double>(excess) / static_cast<double>(usage_.evictable);
+  for (const GroupId id : groups) {
+    const auto* const keys =
+        state::typed<kv::State>(deps_.node.peek(id, state::ServiceId::kKv).machine);
+    const uint64_t evictable = keys == nullptr ? 0 : keys->memory().evictable_bytes;
+    if (evictable == 0 || !shrinking_.insert(id).second) {
+      continue;
+    }
+    const kv::SetEvictionTarget shrink =
+        keys->shrink_by(1 + static_cast<uint64_t>(part * static_cast<double>(evictable)));
+    // Errors are ignored, because the next poll requests eviction again.
+    deps_.kv.send_control(
+        id, shrink, {.timeout = kShrinkTimeout},
+        lifetime_.guard([this, id](const auto&, const auto&) { shrinking_.erase(id); }));
+  }
+}
+
+// Returns the services whose writes must be refused for lack of memory on this node. Evictable keys
+// do not count toward the limit here. As long as eviction can free enough memory, writes are only
+// delayed, not rejected.
+node::NodeReport::MemoryPressure MemoryMonitor::own_shortage() const {
+  const uint64_t kept = usage_.used - (cannot_confirm_ ? 0 : usage_.evictable);
+  const uint64_t reserve = std::max(bytes_max_ / kDrainReserveParts, kDrainReserveBytesMin);
+  node::Node::ServiceSet services;
+  for (size_t number = 0; kept > bytes_max_ && number < services.size(); ++number) {
+    services.set(number, usage_.of_service[number] > bytes_max_ / kReservedParts);
+  }
+  return {services.to_ullong(), kept <= bytes_max_ + reserve};
+}
+
+// Refuses the writes that need more memory if this node or any live peer is over its limit. Peers
+// count because a write through this node is also stored on their replicas.
+void MemoryMonitor::refuse_growth() {
+  node::NodeReport::MemoryPressure shortage = own_shortage();
+  deps_.node.report_memory(shortage);
+  const node::Peers& peers = deps_.node.peers();
+  NodeId full = deps_.node.id();
+  for (const NodeId peer : peers.all()) {
+    const node::NodeReport::MemoryPressure other = peers.report_of(peer).memory;
+    if (other.short_services != 0 && peers.is_alive(peer) && now_ >= peers_are_stale_until_) {
+      if (shortage.short_services == 0) {
+        full = peer;
+      }
+      shortage.short_services |= other.short_services;
+      shortage.has_reserve = shortage.has_reserve && other.has_reserve;
+    }
+  }
+  deps_.node.set_memory_reserve(shortage.has_reserve);
+  const node::Node::ServiceSet refused(shortage.short_services);
+  if (std::exchange(refused_, refused) == refused) {
+    return;
+  }
+  deps_.node.set_short_of_memory(refused);
+  std::string names;
+  for (const verb::ServiceInfo& service : all_services()) {
+    if (refused[static_cast<size_t>(service.id)]) {
+      names.append(names.empty() ? "" : ", ").append(service.name.one);
+    }
+  }
+  std::string what = "all writes are accepted again";
+  if (refused.any()) {
+    what = "node " + std::to_string(full.value()) +
+           " is over its limit, so writes that need more memory are refused for: " + names;
+  }
+  deps_.log.warning("memory",
+                    {{"state_bytes", usage_.used}, {"limit", bytes_max_}, {"what", what}});
+}
+
+// Returns free heap memory to the system in two cases: when the state has shrunk, and when the node
+// becomes idle after a burst of writes. Such a burst and its snapshots leave free buffers all over
+// the heap, even if the state has not shrunk.
+void MemoryMonitor::return_freed() {
+  peak_ = std::max(peak_, usage_.allocated);
+  const node::Storage& storage = deps_.node.storage();
+  const uint64_t logged = storage.wal().stats().bytes;
+  if (std::exchange(logged_bytes_, logged) != logged || storage.is_snapshotting()) {
+    busy_at_ = now_;
+  }
+  const bool has_become_idle =
+      now_ - busy_at_ >= kIdleAfter && logged - logged_at_sweep_ >= kReturnedBytesMin;
+  if (returns_memory_ && !sweep_.has_value() &&
+      (has_become_idle || peak_ - usage_.allocated >= kReturnedBytesMin)) {
+    sweep_.emplace();
+    peak_ = usage_.allocated;
+    if (has_become_idle) {
+      logged_at_sweep_ = logged;
+    }
+  }
+  if (sweep_.has_value() && !sweep_->step()) {
+    sweep_.reset();
+  }
+}
+
+void MemoryMonitor::publish_metrics() const {
+  Metrics& metrics = deps_.metrics;
+  set_gauge(metrics, "quorate_state_bytes", "Memory used by the state of this node's replicas.",
+            usage_.used);
+  set_gauge(metrics, "quorate_state_bytes_max",
+            "Limit above which keys are evicted, or writes that need memory are rejected.",
+            bytes_max_);
+  set_gauge(metrics, "quorate_state_evictable_bytes",
+            "The part of quorate_state_bytes that eviction can free.", usage_.evictable);
+  set_counter(metrics, "quorate_state_evicted_keys_total",
+              "Keys that this node's replicas have evicted.", usage_.evicted_keys);
+  for (const verb::ServiceInfo& service : all_services()) {
+    metrics
+        .gauge("quorate_service_bytes", "The part of quorate_state_bytes that a service holds.",
+               {{"service", std::string(service.name.one)}})
+        .set(static_cast<int64_t>(usage_.of_service[static_cast<size_t>(service.id)]));
+  }
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,799 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "server/node_runtime.h"
+
+#include <unistd.h>
+
+#include <algorithm>
+#include <fstream>
+#include <iterator>
+#include <string>
+
+#include "base/hash.h"
+#include "base/prng.h"
+#include "http/admin.h"
+#include "http/bind_access.h"
+#include "http/bind_page.h"
+#include "http/docs_page.h"
+#include "kv/api/http.h"
+#include "resp/families.h"
+#include "resp/pipeline.h"
+#include "server/access/audit.h"
+#include "server/access/node_access.h"
+#include "server/access/node_authenticator.h"
+#include "server/access/secrets.h"
+#include "server/access/startup_files.h"
+#include "server/admin.h"
+#include "server/all_frontends.h"
+#include "server/all_services.h"
+#include "server/backup/backups.h"
+#include "server/console/console.h"
+#include "server/declarations.h"
+#include "server/disk_monitor.h"
+#include "server/halted_commands.h"
+#include "server/kv_work.h"
+#include "server/long_commands.h"
+#include "server/memory_monitor.h"
+#include "server/node_caches.h"
+#include "server/processes.h"
+#include "server/resp_topology.h"
+#include "server/skip_votes.h"
+#include "server/version.h"
+#include "service/cache/kv_rule.h"
+
+namespace quorate::server {
+namespace {
+
+// Returns a number that identifies the starting point of the monotonic clock, or 0 if that is
+// unknown. Processes with the same number can compare their monotonic times. The number changes at
+// a reboot. It also depends on the clock offsets of the Linux time namespace, because a container's
+// monotonic clock may be shifted from the host's.
+uint64_t boot_number() {
+  std::ifstream boot("/proc/sys/kernel/random/boot_id");
+  std::ifstream offsets("/proc/self/timens_offsets");
+  std::string text(std::istreambuf_iterator<char>(boot), {});
+  if (text.empty()) {
+    return 0;
+  }
+  text.append(std::istreambuf_iterator<char>(offsets), {});
+  return hash64(text);
+}
+
+constexpr Duration kWatchInterval = Duration::millis(50);
+constexpr Duration kLagInterval = Duration::seconds(1);
+constexpr Duration kUnreadyTimeout = Duration::seconds(3);
+constexpr Duration kProgressInterval = Duration::seconds(2);
+constexpr Duration kRefusalInterval = Duration::seconds(30);
+constexpr Duration kAuditSyncInterval = Duration::seconds(1);
+// How long a shutdown waits for other nodes to take over this node's leaderships. The rest of
+// stop_timeout is left for requests in progress.
+constexpr Duration kHandOverMax = Duration::seconds(3);
+
+wal::SyncPolicy sync_policy(const std::string& word) {
+  if (word == "interval") {
+    return wal::SyncPolicy::kInterval;
+  }
+  if (word == "never") {
+    return wal::SyncPolicy::kNever;
+  }
+  return wal::SyncPolicy::kAlways;
+}
+
+// Returns the address at which others connect to this node: the configured advertise address
+// (`told`) if there is one, and otherwise the address on which the node listens.
+std::string advertised(const std::optional<Address>& told, const Address& listen, uint16_t port) {
+  if (told) {
+    return told->text();
+  }
+  return Address{listen.host, port}.text();
+}
+
+// The certificate that the listeners present to clients, and the CA that must have signed client
+// certificates if those are required.
+listener::TlsFiles client_tls(const Config& config) {
+  const bool required = config.tls_clients == "required";
+  return {config.tls_certificate, config.tls_key, required ? config.tls_authority : ""};
+}
+
+// Returns the memory limits for the state of one process. The processes of a machine together get
+// half of the available memory by default, and at most three quarters. The rest is for
+// fragmentation, snapshots, the log's cache and connections.
+MemoryMonitor::Limits memory_limits(const Config& config) {
+  const uint64_t available = os::memory_for_process();
+  const uint64_t configured = config.state_memory_max > 0 ? config.state_memory_max : available / 2;
+  return {.configured = configured / config.processes,
+          .highest = available / 4 * 3 / config.processes};
+}
+
+// Before a single node creates a new cluster, it waits this long for peers to connect, in case it
+// belongs to an existing cluster and has lost its data directory. Such peers try to reconnect at
+// least every second, and an attempt may take another second.
+constexpr Duration kLoneBootstrapDelay = Duration::millis(2'500);
+
+std::vector<node::Peer> initial_nodes(const Config& config) {
+  std::vector<node::Peer> peers;
+  for (const ClusterNode& node : config.cluster_nodes) {
+    peers.push_back({NodeId(node.id), node.raft.text(), node.http ? node.http->text() : "", ""});
+  }
+  if (peers.empty() && config.cluster_join.empty()) {
+    peers.push_back({NodeId(config.node), config.raft_advertise.value_or(config.raft_listen).text(),
+                     config.http_advertise.value_or(config.http_listen).text(), ""});
+  }
+  return peers;
+}
+
+// Returns a callback that logs the beginning of each phase of the node's startup, and then the
+// phase's progress every few seconds.
+node::Options::Progress progress_logger(const Log& log, const env::Clock& clock) {
+  return [&log, &clock, last_step = std::string_view(), next_at = Instant()](
+             std::string_view step, uint64_t done, uint64_t total) mutable {
+    if (std::exchange(last_step, step) != step || clock.now() >= next_at) {
+      next_at = clock.now() + kProgressInterval;
+      log.info("loading", {{"step", step}, {"percent", done * 100 / std::max<uint64_t>(total, 1)}});
+    }
+  };
+}
+
+void log_recovery_notes(node::Node& node, const Log& log) {
+  for (const std::string& note : node.storage().notes()) {
+    log.warning("recovery", {{"note", note}});
+  }
+  for (const auto& [command, is_confirmed] : node.replicas().skips()) {
+    const node::Group* const group = node.group(command.group);
+    if (!is_confirmed && group != nullptr && group->applied() < command.index) {
+      log.warning("recovery",
+                  {{"note", "a skip file will halt its group at command " + command.text() +
+                                " until all replicas agree to skip it"}});
+    }
+  }
+}
+
+}  // namespace
+
+node::Options node_options(const Config& config) {
+  node::Options options;
+  options.id = NodeId(config.node);
+  options.initial = initial_nodes(config);
+  // A single node waits for peers before it creates a cluster, because it may be a member of an
+  // existing cluster that has lost its disk. A node on a loopback address does not wait: it is part
+  // of a local experiment, in which all data directories are usually deleted together.
+  if (!config.raft_advertise.value_or(config.raft_listen).is_loopback()) {
+    options.lone_bootstrap_delay = kLoneBootstrapDelay;
+  }
+  options.cluster_id = config.cluster_id;
+  options.groups = config.cluster_groups;
+  options.partitions = std::min(config.cluster_partitions, config.cluster_groups);
+  options.replication_factor = config.cluster_replication;
+  options.raft.election_timeout_min = config.election_timeout_min;
+  options.raft.election_timeout_max = config.election_timeout_max;
+  options.raft.heartbeat_interval = config.heartbeat_interval;
+  options.raft.lease = config.lease;
+  options.raft.lease_reads = config.lease_reads;
+  if (config.minority_reads) {
+    options.minority_reads = state::ServiceId::kKv;
+  }
+  options.raft.quiet_after = config.quiet_after;
+  options.wal.sync = sync_policy(config.sync);
+  options.wal.sync_interval = config.sync_interval;
+  options.wal.segment_bytes = config.segment_bytes;
+  options.snapshot_log_bytes = config.snapshot_log_bytes;
+  options.snapshot_machine_percent = config.snapshot_state_percent;
+  options.cache.rules.add(state::ServiceId::kKv, service::cache::kv_rule());
+  options.costs = kv_costs();
+  options.sender_of = sender_of;
+  options.flow_of_query = flow_of_query;
+  return options;
+}
+
+NodeRuntime::NodeRuntime(const Config& config, const Log& log, const Options& options)
+    : config_(config), options_(options), log_(log) {}
+
+Result<std::unique_ptr<NodeRuntime>> NodeRuntime::open(const Config& config, const Log& log,
+                                                       const Options& options) {
+  std::unique_ptr<NodeRuntime> assembly(new NodeRuntime(config, log, options));
+  RETURN_IF_ERROR(assembly->reserve_descriptors());
+  RETURN_IF_ERROR(assembly->open_node());
+  RETURN_IF_ERROR(assembly->open_access());
+  if (config.tls()) {
+    Result<std::shared_ptr<listener::Tls>> tls = listener::Tls::load(client_tls(config));
+    RETURN_IF_ERROR(tls);
+    assembly->tls_ = std::move(*tls);
+  }
+  if (options.http) {
+    RETURN_IF_ERROR(assembly->open_http());
+  }
+  if (options.resp && config.resp_listen.has_value()) {
+    RETURN_IF_ERROR(assembly->open_resp());
+    if (config.sentinel_listen.has_value()) {
+      RETURN_IF_ERROR(assembly->open_sentinel());
+    }
+  }
+  assembly->watch();
+  return assembly;
+}
+
+NodeRuntime::~NodeRuntime() {
+  // The callbacks of pending requests use the frontends, and the frontends use the node. So the
+  // connections are closed first, then the node fails their requests, and only then are the
+  // frontends and the node destroyed.
+  http_.reset();
+  for (resp::Frontend* const frontend : {resp_.get(), sentinel_.get()}) {
+    if (frontend != nullptr) {
+      frontend->close_connections();
+    }
+  }
+  if (node_ != nullptr) {
+    node_->shut_down();
+  }
+  resp_.reset();
+  sentinel_.reset();
+  if (spill_ != nullptr) {
+    spill_->end();
+  }
+}
+
+Status NodeRuntime::reserve_descriptors() {
+  const DescriptorBudget::Process process{.limit = os::descriptor_limit(),
+                                          .is_owned = options_.owns_process,
+                                          .has_http = options_.http,
+                                          .has_resp = options_.resp};
+  const Result<DescriptorBudget> budget = divide_descriptors(config_, process);
+  RETURN_IF_ERROR(budget);
+  descriptors_ = *budget;
+  if (descriptors_.is_lowered) {
+    log_.warning(
+        "descriptors",
+        {{"limit", process.limit},
+         {"for_files", descriptors_.files},
+         {"for_peers", descriptors_.peers},
+         {"http_connections_max", descriptors_.http_connections_max},
+         {"resp_connections_max", descriptors_.resp_connections_max},
+         {"what", "the connection limits were lowered to fit the limit on file descriptors"}});
+  }
+  return Status::success();
+}
+
+Status NodeRuntime::open_net() {
+  os::Net::Options net;
+  net.self = NodeId(config_.node);
+  net.cluster = config_.cluster_id;
+  net.listen = config_.raft_listen.text();
+  if (config_.tls()) {
+    net.tls = os::TlsFiles{config_.tls_authority, config_.tls_certificate, config_.tls_key};
+  }
+  Result<std::unique_ptr<os::Net>> opened_net = os::Net::open(*loop_, net);
+  RETURN_IF_ERROR(opened_net);
+  net_ = std::move(*opened_net);
+  packing_ = std::make_unique<rpc::CompressingNet>(
+      *net_, [this](NodeId peer) { return config_.raft_compress && is_in_other_zone(peer); });
+  return Status::success();
+}
+
+bool NodeRuntime::is_in_other_zone(NodeId peer) const {
+  const meta::ClusterMap* const map = placement_ == nullptr ? nullptr : placement_->map();
+  const meta::Node* const node = map == nullptr ? nullptr : map->node(peer);
+  return node != nullptr && node->site.zone != config_.zone;
+}
+
+Status NodeRuntime::prepare_crash_guard(node::Options& options) {
+  options.name_of_command = name_of_command;
+  options.save_command = [this](const node::CommandId& id, const state::BatchCommand& command) {
+    const Result<std::string> saved = save_command(*disk_, id, command);
+    log_.warning("recovery", {{"note", saved.ok() ? "saved a command in " + *saved
+                                                  : "cannot save the command " + id.text()}});
+    return saved;
+  };
+  const Result<std::vector<node::SkippedCommand>> skips = read_skip_files(*disk_);
+  RETURN_IF_ERROR(skips);
+  options.skips = *skips;
+  Result<std::unique_ptr<os::MappedFile>> file =
+      os::MappedFile::open(config_.data + "/crashes", sizeof(node::CrashFile));
+  // Without this file the node cannot detect a crash loop. Start anyway: the disk may be full, and
+  // the operator needs a running node to delete data.
+  if (!file.ok()) {
+    log_.warning("recovery", {{"note", "crash loop detection is off: " + file.status().message()}});
+    // This process cannot advance the completion marks, so a later one must not find them.
+    const Status removed = disk_->remove("crashes");
+    if (removed.code() != Code::kNotFound) {
+      RETURN_IF_ERROR(removed);
+    }
+    return disk_->sync_directory("");
+  }
+  crash_file_ = std::move(*file);
+  options.crash_file = static_cast<node::CrashFile*>(crash_file_->data());
+  options.crash_file->bind_to(crash_file_->identity());
+  options.sync_crash_file = [file = crash_file_.get()] { return file->sync(); };
+  return Status::success();
+}
+
+Status NodeRuntime::open_node() {
+  const Instant begun = clock_.now();
+  loop_ = std::make_unique<os::Loop>(os::Loop::Options{config_.loop_spin});
+  os::Disk::Options disk;
+  disk.engine =
+      config_.disk_engine == "plain" ? os::Disk::EngineKind::kPlain : os::Disk::EngineKind::kUring;
+  Result<std::unique_ptr<os::Disk>> opened_disk = os::Disk::open(*loop_, config_.data, disk);
+  RETURN_IF_ERROR(opened_disk);
+  disk_ = std::move(*opened_disk);
+  RETURN_IF_ERROR(open_net());
+
+  spill_ = std::make_unique<node::SpillFiles>(*disk_);
+  add_all(registry_, spill_.get());
+  node::Options options = node_options(config_);
+  options.seed = mix64(static_cast<uint64_t>(clock_.wall().micros()) ^ config_.node);
+  options.boot = boot_number();
+  options.program = kVersion;
+  options.awaits_log_readers = true;
+  options.cache.shared = options_.shared_cache;
+  options.on_progress = progress_logger(log_, clock_);
+  RETURN_IF_ERROR(prepare_crash_guard(options));
+  Result<std::unique_ptr<node::Node>> opened_node =
+      node::Node::open({clock_, *loop_, *disk_, *packing_, registry_}, options);
+  RETURN_IF_ERROR(opened_node);
+  node_ = std::move(*opened_node);
+  RETURN_IF_ERROR(check_cluster(node_->identity().cluster_id));
+  net_->set_cluster(node_->identity().cluster_id);
+  log_recovery_notes(*node_, log_);
+  node::PlacementOptions placement;
+  placement.self = {
+      advertised(config_.raft_advertise, config_.raft_listen, net_->port()),
+      advertised(config_.http_advertise, config_.http_listen, config_.http_listen.port),
+      config_.resp_listen ? resp_address() : ""};
+  placement.site = {config_.zone, config_.host};
+  placement.evict_after = config_.cluster_replace_after;
+  placement_ = std::make_unique<node::Placement>(*node_, clock_, *loop_, placement);
+  kv_ = std::make_unique<kv::Api>(*node_);
+  key_groups_ = std::make_unique<KeyGroups>(*node_, *kv_);
+  memory_ =
+      std::make_unique<MemoryMonitor>(MemoryMonitor::Dependencies{*node_, *kv_, metrics_, log_},
+                                      memory_limits(config_), options_.owns_process);
+  disk_monitor_ =
+      std::make_unique<DiskMonitor>(DiskMonitor::Dependencies{config_, *node_, metrics_, log_});
+  long_commands_ = std::make_unique<LongCommands>(*node_, log_);
+  skip_votes_ = std::make_unique<SkipVotes>(*node_, *disk_);
+  backups_ = std::make_unique<Backups>(Backups::Dependencies{*node_, *kv_, *placement_, log_});
+  keyspaces_ = std::make_unique<kv::Keyspaces>(*kv_, *node_);
+  services_ = std::make_unique<Services>(*node_, node_->clock(), *loop_);
+  admin_ = std::make_unique<NodeAdmin>(
+      NodeAdmin::Dependencies{config_, clock_, *loop_, *disk_, *net_, *packing_, *node_,
+                              *placement_, *services_, metrics_, *long_commands_, *backups_});
+  caches_ = std::make_unique<NodeCaches>(services_->of<service::cache::Verbs>(), *node_,
+                                         RedisLink::Environment{loop_->context(), *loop_, clock_},
+                                         [this] { return live_peers(admin_->status()); });
+  console_ =
+      std::make_unique<Console>(Sampler::Dependencies{clock_, *disk_, *node_, admin_->lag(),
+                                                      *long_commands_, metrics_, router_, kVersion},
+                                *loop_, *admin_, services_->apis());
+  console_->set_handler(kAsksForBackup, std::bind_front(&Backups::answer, backups_.get()));
+  console_->set_handler(kAsksForSkipVote, std::bind_front(&SkipVotes::answer, skip_votes_.get()));
+  admin_->set_view(console_->view());
+  log_.info("open", {{"node", config_.node},
+                     {"data", config_.data},
+                     {"raft", Address{config_.raft_listen.host, net_->port()}.text()},
+                     {"groups", node_->groups()},
+                     {"replicas", node_->group_ids().size()},
+                     {"took_ms", (clock_.now() - begun).millis()}});
+  return Status::success();
+}
+
+// Checks the configured cluster id against `cluster`, the id in the data directory. The default id
+// is always accepted, because a node that has joined a cluster need not have that cluster's id in
+// its configuration.
+Status NodeRuntime::check_cluster(uint64_t cluster) const {
+  if (config_.cluster_id == cluster || config_.cluster_id == Config().cluster_id) {
+    return Status::success();
+  }
+  return Status(Code::kInvalidArgument, "the data directory belongs to cluster " +
+                                            std::to_string(cluster) + ", not to cluster " +
+                                            std::to_string(config_.cluster_id));
+}
+
+Status NodeRuntime::open_access() {
+  passwords_ = std::make_unique<PasswordWorker>(*loop_);
+  if (config_.access_control) {
+    const Result<std::string> token = read_root_token(config_.access_root_token_file);
+    RETURN_IF_ERROR(token);
+    Result<std::unique_ptr<AuditLog>> audit = AuditLog::open(clock_, config_.data, config_.node);
+    RETURN_IF_ERROR(audit);
+    audit_ = std::move(*audit);
+    gate_ = std::make_unique<NodeAuthenticator>(
+        NodeAuthenticator::Dependencies{node_->clock(), *node_, *placement_, *passwords_, *audit_},
+        *token);
+    audit_->note({.caller = "", .peer = "", .action = "start", .outcome = kVersion});
+    sync_audit();
+  }
+  access_ = std::make_unique<NodeAccess>(
+      NodeAccess::Dependencies{node_->clock(), *placement_, *node_, *passwords_, audit_.get()});
+  Result<Declarations> declarations = read_declarations(config_);
+  RETURN_IF_ERROR(declarations);
+  provisioner_ = std::make_unique<Provisioner>(
+      Provisioner::Dependencies{*kv_, *keyspaces_, *placement_, *access_, *passwords_, gate_.get(),
+                                log_},
+      std::move(*declarations));
+  return Status::success();
+}
+
+void NodeRuntime::sync_audit() {
+  audit_->sync();
+  if (audit_->failed()) {
+    log_.error("audit", {{"problem", "the audit log cannot be written"}});
+  }
+  loop_->start(clock_.now() + kAuditSyncInterval, [this] { sync_audit(); });
+}
+
+// Returns the function with which a frontend defers its responses to the end of the event loop's
+// iteration. They are then sent together with the messages to other nodes: after the disk writes
+// are submitted, and before the loop waits for those writes.
+UniqueFunction<void(UniqueFunction<void()>)> NodeRuntime::at_end_of_turn() {
+  return [this](UniqueFunction<void()> callback) {
+    loop_->defer(os::Loop::Phase::kSend, std::move(callback));
+  };
+}
+
+listener::ListenOptions NodeRuntime::listen_options(const Address& address) const {
+  listener::ListenOptions listen;
+  listen.address = address.host;
+  listen.port = address.port;
+  listen.tls = tls_;
+  listen.is_shared = config_.processes > 1;
+  return listen;
+}
+
+Status NodeRuntime::open_http() {
+  http::bind_kv({*kv_, *keyspaces_, node_->clock(), *loop_, long_commands_->http_runs()}, router_);
+  http::bind_keyspaces(*keyspaces_, *kv_, router_);
+  server::bind_services({services_->apis(), node_->clock(), *loop_}, router_);
+  http::bind_cluster(*admin_, router_);
+  bind_backups(*backups_, router_);
+  http::bind_access(*access_, router_);
+  console_->bind(router_);
+  http::bind_page(router_, config_.http_page);
+  http::bind_docs(router_, kVersion);
+  http::ServerOptions options;
+  options.connections_max = descriptors_.http_connections_max;
+  if (config_.http_idle_timeout > Duration()) {
+    options.idle_timeout = config_.http_idle_timeout;
+  } else {
+    options.idle_timeout = Duration::seconds(10LL * 366 * 86'400);  // in effect, never
+  }
+  options.gate = gate_.get();
+  options.identity = [this] { return admin_->identity(); };
+  options.on_timeout = [this](GroupId group, Instant begun, const http::RouteDoc& route,
+                              const Caller* caller) {
+    const auto is_under = [&](std::string_view path) { return route.pattern.starts_with(path); };
+    resp::RequestKind subject = resp::RequestKind::kService;
+    if (is_under("/v1/kv") || is_under("/v1/keyspaces")) {
+      subject = resp::RequestKind::kKeys;
+    } else if (is_under("/v1/caches")) {
+      subject = resp::RequestKind::kCache;
+    }
+    node_->requests().note_timeout(
+        group, {begun, !is_under("/v1/") || !resp::is_timeout_conclusive(caller, subject),
+                user_hash_of(caller)});
+  };
+  // Validate the Host header to prevent DNS rebinding. That is unnecessary with authentication or
+  // TLS, since either one already stops the attack.
+  if (gate_ == nullptr && !config_.tls()) {
+    options.hosts.emplace(host_names(config_));
+  }
+  http_ = std::make_unique<http::Server>(loop_->context(), clock_, router_, options, &metrics_);
+  http_->set_end_of_turn(at_end_of_turn());
+  const Result<uint16_t> port = http_->listen(listen_options(config_.http_listen));
+  RETURN_IF_ERROR(port);
+  http_port_ = *port;
+  log_.info("listen", {{"protocol", config_.tls() ? "https" : "http"},
+                       {"address", Address{config_.http_listen.host, http_port_}.text()}});
+  return Status::success();
+}
+
+// REQUIRES: this node serves Redis clients.
+std::string NodeRuntime::resp_address() const {
+  return advertised(config_.resp_advertise, *config_.resp_listen, config_.resp_listen->port);
+}
+
+// Returns the options that the Redis port and the Sentinel port share.
+resp::Frontend::Options NodeRuntime::frontend_options() {
+  resp::Frontend::Options options;
+  // The processes of a machine share one port, so give each its own range of client ids. Otherwise
+  // CLIENT KILL with an id from one process could hit a client of another.
+  options.server.id_base = config_.processes > 1 ? resp::kIdsPerNode * config_.node : 0;
+  options.server.connections_max = descriptors_.resp_connections_max;
+  options.server.idle_timeout = config_.resp_idle_timeout;
+  options.server.at_end_of_turn = at_end_of_turn();
+  options.version = kVersion;
+  options.syncs_writes = sync_policy(config_.sync) == wal::SyncPolicy::kAlways;
+  options.process = static_cast<uint64_t>(getpid());
+  options.process_stats = [this, system_bytes = os::memory_for_process()] {
+    const os::ProcessUsage usage = os::process_usage();
+    return resp::ProcessStats{.resident_bytes = usage.resident_bytes,
+                              .user = usage.user,
+                              .system = usage.system,
+                              .state_bytes = memory_->used_bytes(),
+                              .state_bytes_max = memory_->bytes_max(),
+                              .evicted_keys = memory_->evicted_keys(),
+                              .expired_keys = memory_->expired_keys(),
+                              .state_bytes_peak = memory_->used_bytes_peak(),
+                              .system_bytes = system_bytes};
+  };
+  options.gate = gate_.get();
+  return options;
+}
+
+Status NodeRuntime::open_resp() {
+  resp::Frontend::Options options = frontend_options();
+  options.is_always_cluster = config_.resp_cluster;
+  options.put_user = [this](const std::string& name, const std::string& password,
+                            const NodeAccess::Grants& grants, UniqueFunction<void(Status)> done) {
+    access_->put_user(name, password, grants, std::move(done));
+  };
+  options.set_memory_limit = [this](uint64_t bytes, UniqueFunction<void(const Status&)> done) {
+    memory_->set_cluster_limit(bytes, std::move(done));
+  };
+  options.on_subscribers_dropped = [this](size_t count, std::string_view why) {
+    log_.warning("subscribers", {{"disconnected", count}, {"why", why}});
+  };
+  options.on_timeout = [this](GroupId group, Instant begun, const Caller* caller,
+                              bool may_be_self_inflicted) {
+    node_->requests().note_timeout(group, {begun, may_be_self_inflicted, user_hash_of(caller)});
+  };
+  const std::optional<Address>& sentinel = config_.sentinel_listen;
+  resp_topology_ = std::make_unique<RespTopology>(
+      *node_, *placement_, resp_address(),
+      sentinel ? advertised(config_.sentinel_advertise, *sentinel, sentinel->port) : "");
+  resp_ = std::make_unique<resp::Frontend>(
+      resp::Frontend::Dependencies{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
+                                   services_->apis(), *resp_topology_, server::all_commands(),
+                                   &metrics_},
+      std::move(options));
+  console_->set_redis(
+      [this](std::string_view question) { return resp_topology_->answer(*resp_, question); });
+  const Result<uint16_t> port = resp_->listen(listen_options(*config_.resp_listen));
+  RETURN_IF_ERROR(port);
+  resp_port_ = *port;
+  log_.info("listen", {{"protocol", config_.tls() ? "resps" : "resp"},
+                       {"address", Address{config_.resp_listen->host, resp_port_}.text()}});
+  return Status::success();
+}
+
+// REQUIRES: open_resp() has succeeded.
+Status NodeRuntime::open_sentinel() {
+  resp::Frontend::Options options = frontend_options();
+  options.sentinel_names = config_.sentinel_names;
+  sentinel_ = std::make_unique<resp::Frontend>(
+      resp::Frontend::Dependencies{loop_->context(), node_->clock(), *loop_, *kv_, *keyspaces_,
+                                   services_->apis(), *resp_topology_, resp::sentinel_families(),
+                                   nullptr},
+      std::move(options));
+  const Result<uint16_t> port = sentinel_->listen(listen_options(*config_.sentinel_listen));
+  RETURN_IF_ERROR(port);
+  log_.info("listen", {{"protocol", "sentinel"},
+                       {"address", Address{config_.sentinel_listen->host, *port}.text()}});
+  return Status::success();
+}
+
+// The periodic housekeeping of the server. This includes logging when the node becomes ready or
+// unready, because metrics are scraped too rarely to show the exact time.
+void NodeRuntime::watch() {
+  if (options_.ends_by_itself && !failure().ok()) {
+    loop_->stop();  // the caller of run() reports the failure
+    return;
+  }
+  if (gate_ != nullptr) {
+    gate_->poll(node_->clock().now());
+  }
+  std::string why;
+  const bool ready = admin_->ready(why);
+  if (!stopping_) {  // stop() has already logged the shutdown
+    tell_ready(ready, why);
+  }
+  // A process that was removed from the cluster takes some seconds to exit. It stops listening on
+  // the shared ports at once, so that clients and health checks reach the machine's other
+  // processes.
+  if (config_.processes > 1 && !stopping_ && placement_->removed()) {
+    http_->drain([] {});
+    for (resp::Frontend* const frontend : {resp_.get(), sentinel_.get()}) {
+      if (frontend != nullptr) {
+        frontend->server().drain([] {});
+      }
+    }
+  }
+  if (options_.ends_by_itself && !stopping_ && placement_->may_exit()) {
+    note_removal(config_, log_);
+    stop(StopScope::kStopToo);
+  }
+  if (const uint64_t diverged = node_->counters().replicas_diverged; diverged != diverged_logged_) {
+    diverged_logged_ = diverged;
+    log_.error("diverged", {{"replicas", diverged}, {"why", why}});
+  }
+  skip_votes_->poll();
+  event_logger_.observe_halts(node_->replicas().halted());
+  const Instant now = clock_.now();
+  if (now >= lag_at_) {
+    lag_at_ = now + kLagInterval;
+    admin_->update_lag();
+    tell_refusals(now);
+    tell_lost_writes();
+    if (tls_ != nullptr && certificate_watch_.poll(now)) {
+      reload_certificates();
+    }
+    event_logger_.observe(admin_->status());
+    event_logger_.observe_clock(clock_);
+    event_logger_.observe(node_->counters(), node_->retries(), now);
+  }
+  if (ready) {
+    provisioner_->poll(now);
+  }
+  memory_->poll(now);
+  disk_monitor_->poll(now);
+  backups_->poll(now, disk_monitor_->is_short() ? 0 : config_.backup_log_max / config_.processes);
+  long_commands_->poll(now, resp_ == nullptr ? nullptr : &resp_->server());
+  loop_->start(now + kWatchInterval, [this] { watch(); });
+}
+
+// Logs when the node becomes ready or unready. `why` is the reason for being unready. If the node
+// is starting or was already unready, a new reason is logged only after kUnreadyTimeout.
+void NodeRuntime::tell_ready(bool ready, const std::string& why) {
+  const Instant now = clock_.now();
+  // A reason is logged only after it has lasted for kUnreadyTimeout. But `why` may contain a
+  // progress number that changes at every call, and would never last that long. So while the node
+  // stays unready, the wait restarts only after a warning has been logged.
+  const bool is_same = why == why_ || (!ready && !why_.empty() && !is_told_);
+  if (!is_same) {
+    why_ = why;
+    why_since_ = now;
+    is_told_ = false;
+  }
+  if (is_told_ || (!ready && !ready_ && now - why_since_ < kUnreadyTimeout)) {
+    return;
+  }
+  is_told_ = true;
+  ready_ = ready;
+  if (ready) {
+    log_.info("ready", {{"node", config_.node}, {"leads", node_->replicas().led()}});
+  } else {
+    log_.warning("unready", {{"node", config_.node}, {"why", why}});
+  }
+}
+
+// Logs that connections between nodes were refused, at most once per kRefusalInterval. A refusal
+// means that this node or the other one is misconfigured.
+void NodeRuntime::tell_refusals(Instant now) {
+  const os::Net::Counters& net = net_->counters();
+  const uint64_t refused = net.refused_hello + net.refused_tls + net.refused_duplicate_ids;
+  if (refused == refusals_logged_ || now < refusals_at_) {
+    return;
+  }
+  refusals_logged_ = refused;
+  refusals_at_ = now + kRefusalInterval;
+  log_.warning("refused",
+               {{"links", refused},
+                {"without_certificate", net.refused_tls},
+                {"of_two_processes", net.refused_duplicate_ids},
+                {"what",
+                 "the other node belongs to another cluster, speaks another version of the "
+                 "protocol, has a wrong or duplicate node id, or lacks the right certificate"}});
+}
+
+void NodeRuntime::tell_lost_writes() {
+  const uint64_t lost = node_->cache().store().lost_writes();
+  if (lost != lost_writes_logged_) {
+    log_.warning(
+        "cache",
+        {{"lost_writes", lost - std::exchange(lost_writes_logged_, lost)},
+         {"what", "write_back values were dropped before they reached the backing store"}});
+  }
+}
+
+void NodeRuntime::reload_certificates() {
+  const Status status = load_certificates();
+  if (status.ok()) {
+    log_.info("reload", {{"certificate", config_.tls_certificate}});
+    return;
+  }
+  certificate_watch_.retry_later(clock_.now());
+  log_.warning("reload", {{"what", "nothing was reloaded"}, {"why", status.message()}});
+}
+
+Status NodeRuntime::load_certificates() {
+  if (tls_ == nullptr) {
+    return Status(Code::kPreconditionFailed, "this node has no certificate to load: TLS is off");
+  }
+  StartupFiles files{config_.data, config_.tls_authority, config_.tls_certificate, config_.tls_key};
+  files.node = NodeId(config_.node);
+  RETURN_IF_ERROR(check_files(files));
+  RETURN_IF_ERROR(net_->reload_tls());
+  RETURN_IF_ERROR(tls_->reload());
+  admin_->note_certificate();
+  return Status::success();
+}
+
+void NodeRuntime::stop(StopScope others) {
+  if (stopping_) {
+    log_.warning("stop", {{"how", "at once"}});
+    loop_->stop();
+    return;
+  }
+  stopping_ = true;
+  hands_over_ = others == StopScope::kGoOn;
+  admin_->begin_stop();
+  log_.info("stop", {{"leads", node_->replicas().led()}});
+  const Instant now = clock_.now();
+  const Instant deadline = now + config_.stop_timeout;
+  loop_->start(deadline, [this] {
+    log_.warning("stop", {{"how", "timeout"}, {"leads", node_->replicas().led()}});
+    loop_->stop();
+  });
+  caches_->save_all();
+  save_until_ = std::min(deadline, now + kHandOverMax);
+  finish_stop(others == StopScope::kStopToo ? now : std::min(deadline, now + kHandOverMax));
+}
+
+bool NodeRuntime::can_hand_over() const {
+  const auto takes_over = [this](const raft::PeerView& peer) {
+    return peer.node != node_->id() && peer.active && !peer.learner;
+  };
+  for (const GroupId id : node_->group_ids()) {
+    const node::Group& group = *std::as_const(*node_).group(id);
+    const std::vector<raft::PeerView> peers = group.raft().peers();
+    if (group.leads() && std::any_of(peers.begin(), peers.end(), takes_over)) {
+      return true;
+    }
+  }
+  return false;
+}
+
+// Waits until other nodes have taken over the leaderships, and then closes the client connections.
+// The node still forwards requests meanwhile.
+void NodeRuntime::finish_stop(Instant deadline) {
+  // Save the unsaved values of write-back caches before transferring the leaderships. Only this
+  // node has those values, so the next leader could not save them.
+  const bool is_saving = !caches_->is_saved() && clock_.now() < save_until_;
+  if (is_saving || (can_hand_over() && clock_.now() < deadline)) {
+    // The transfer is requested again at each poll, because the chosen peer may be stopping too.
+    if (!is_saving) {
+      node_->replicas().give_up_leadership();
+    }
+    loop_->start(clock_.now() + Duration::millis(20), [this, deadline] { finish_stop(deadline); });
+    return;
+  }
+  keep_leading_nothing();
+  const auto end = [this] {
+    if (const uint64_t unsaved = node_->cache().store().unsaved(); unsaved != 0) {
+      log_.error(
+          "cache",
+          {{"lost_writes", unsaved},
+           {"what", "the node is stopping, and some write_back cache values could not be saved"}});
+    }
+    log_.info("stopped", {{"node", config_.node}, {"leads", node_->replicas().led()}});
+    loop_->stop();
+  };
+  drain_frontends(end);
+}
+
+// Keeps giving up leaderships until the loop stops, because leader balancing may move some back to
+// this node while it finishes its clients' requests.
+void NodeRuntime::keep_leading_nothing() {
+  if (hands_over_ && can_hand_over()) {
+    node_->replicas().give_up_leadership();
+  }
+  loop_->start(clock_.now() + Duration::millis(100), [this] { keep_leading_nothing(); });
+}
+
+void NodeRuntime::drain_frontends(UniqueFunction<void()> done) {
+  if (sentinel_ != nullptr) {
+    sentinel_->drain([] {});
+  }
+  auto last = [this, done = std::move(done)]() mutable {
+    if (resp_ == nullptr) {
+      done();
+    } else {
+      resp_->drain(std::move(done));
+    }
+  };
+  if (http_ == nullptr) {
+    last();
+  } else {
+    http_->drain(std::move(last));
+  }
+}
+
+}  // namespace quorate::server

@@ -1,0 +1,206 @@
+// SPDX-License-Identifier: Apache-2.0
+// NodeRuntime: one running node with all of its parts, created from a Config. It is the only place
+// that knows concrete types; the server command, the embedded library and the benches start here.
+//
+//   loop -> disk, net -> node (with the machines of all services) -> services' apis -> HTTP, RESP
+//
+// The parts are created from left to right, and destroyed in reverse order. open() blocks while the
+// data directory is recovered. Thread rule: everything runs on the thread that calls run(), except
+// loop().post() and loop().stop().
+#pragma once
+
+#include <cstdint>
+#include <memory>
+#include <string>
+
+#include "base/function.h"
+#include "base/metrics.h"
+#include "base/status.h"
+#include "http/router.h"
+#include "http/server.h"
+#include "kv/api.h"
+#include "kv/keyspaces.h"
+#include "node/node.h"
+#include "node/placement.h"
+#include "node/storage/spill_files.h"
+#include "os/clock.h"
+#include "os/disk.h"
+#include "os/loop.h"
+#include "os/net.h"
+#include "os/process.h"
+#include "resp/frontend.h"
+#include "rpc/compressing_net.h"
+#include "server/access/certificate_watch.h"
+#include "server/cluster_event_logger.h"
+#include "server/config.h"
+#include "server/descriptor_budget.h"
+#include "server/key_groups.h"
+#include "server/log.h"
+#include "server/services.h"
+#include "state/registry.h"
+
+namespace quorate::server {
+
+class AuditLog;
+class Backups;
+class Console;
+class Provisioner;
+class DiskMonitor;
+class LongCommands;
+class SkipVotes;
+class MemoryMonitor;
+class NodeAccess;
+class NodeAdmin;
+class NodeCaches;
+class NodeAuthenticator;
+class PasswordWorker;
+class RespTopology;
+
+[[nodiscard]] node::Options node_options(const Config& config);
+
+class NodeRuntime {
+ public:
+  struct Options {
+    bool http = true;  // an embedded node may run without HTTP
+    bool resp = true;
+    // Controls what happens when the node fails or is removed from the cluster. If true, run()
+    // returns. If false, the node keeps running and reports why it is not ready.
+    bool ends_by_itself = false;
+    // True if the process runs only this node. The node may then return freed heap memory to the
+    // system, and use all file descriptors.
+    bool owns_process = false;
+    // The lock for the node's cache if other threads read that cache, and null otherwise.
+    coherence::CacheMutex* shared_cache = nullptr;
+  };
+
+  // `log` must outlive the NodeRuntime.
+  [[nodiscard]] static Result<std::unique_ptr<NodeRuntime>> open(const Config& config,
+                                                                 const Log& log,
+                                                                 const Options& options);
+  ~NodeRuntime();
+  NodeRuntime(const NodeRuntime&) = delete;
+  NodeRuntime& operator=(const NodeRuntime&) = delete;
+
+  // Runs the event loop until stop() has finished or loop().stop() is called. See also
+  // Options::ends_by_itself.
+  void run() { loop_->run(); }
+  enum class StopScope { kGoOn, kStopToo };
+  // Shuts down gracefully: transfers leaderships (unless the other nodes stop too), finishes
+  // requests in progress, and then ends run(). Takes at most Config::stop_timeout. A second call
+  // stops at once.
+  void stop(StopScope others = StopScope::kGoOn);
+  // Reloads the TLS certificate, its key and the CA certificate, and logs the result. If loading
+  // fails, the previous certificates and key stay in use. Open connections are not affected. The
+  // node also reloads these files automatically when they change.
+  void reload_certificates();
+
+  [[nodiscard]] os::Loop& loop() { return *loop_; }
+  [[nodiscard]] node::Node& node() { return *node_; }
+  // Returns the disk error after which the process must exit, or success if there is none.
+  [[nodiscard]] const Status& failure() const {
+    if (!node_->failure().ok()) {
+      return node_->failure();
+    }
+    return spill_->damage();
+  }
+  [[nodiscard]] Metrics& metrics() { return metrics_; }
+  [[nodiscard]] kv::Api& kv() { return *kv_; }
+  [[nodiscard]] kv::Keyspaces& keyspaces() { return *keyspaces_; }
+  [[nodiscard]] Services& services() { return *services_; }
+  // Returns the node's in-memory cache. If Options::shared_cache is set, any thread may call hit()
+  // on it.
+  [[nodiscard]] coherence::CacheFront& cache_memory() { return node_->cache(); }
+  [[nodiscard]] NodeAdmin& admin() { return *admin_; }
+  [[nodiscard]] const Config& config() const { return config_; }
+  // These return the ports on which the node listens. If the configuration specifies port 0, the
+  // system chooses them.
+  [[nodiscard]] uint16_t http_port() const { return http_port_; }
+  [[nodiscard]] uint16_t resp_port() const { return resp_port_; }
+
+ private:
+  NodeRuntime(const Config& config, const Log& log, const Options& options);
+
+  [[nodiscard]] Status reserve_descriptors();
+  [[nodiscard]] Status open_net();
+  [[nodiscard]] bool is_in_other_zone(NodeId peer) const;
+  [[nodiscard]] Status prepare_crash_guard(node::Options& options);
+  [[nodiscard]] Status open_node();
+  [[nodiscard]] Status check_cluster(uint64_t cluster) const;
+  [[nodiscard]] Status open_access();
+  [[nodiscard]] UniqueFunction<void(UniqueFunction<void()>)> at_end_of_turn();
+  [[nodiscard]] Status open_http();
+  void sync_audit();
+  [[nodiscard]] Status open_resp();
+  [[nodiscard]] Status open_sentinel();
+  [[nodiscard]] resp::Frontend::Options frontend_options();
+  [[nodiscard]] listener::ListenOptions listen_options(const Address& address) const;
+  [[nodiscard]] std::string resp_address() const;
+  [[nodiscard]] Status load_certificates();
+  void watch();
+  void tell_ready(bool ready, const std::string& why);
+  void tell_refusals(Instant now);
+  void tell_lost_writes();
+  void finish_stop(Instant deadline);
+  void keep_leading_nothing();
+  void drain_frontends(UniqueFunction<void()> done);
+  // True if this node leads a group in which another node could take over the leadership.
+  [[nodiscard]] bool can_hand_over() const;
+
+  const Config config_;
+  const Options options_;
+  const Log& log_;
+  CertificateWatch certificate_watch_{
+      std::vector{config_.tls_authority, config_.tls_certificate, config_.tls_key}};
+  DescriptorBudget descriptors_;
+  os::Clock clock_;
+  Metrics metrics_;
+  std::unique_ptr<os::Loop> loop_;
+  std::unique_ptr<os::Disk> disk_;
+  std::unique_ptr<os::Net> net_;
+  std::unique_ptr<rpc::CompressingNet> packing_;  // wraps net_ with compression
+  std::unique_ptr<node::SpillFiles> spill_;
+  state::Registry registry_;
+  std::unique_ptr<os::MappedFile> crash_file_;
+  std::unique_ptr<node::Node> node_;
+  std::unique_ptr<MemoryMonitor> memory_;
+  std::unique_ptr<DiskMonitor> disk_monitor_;
+  std::unique_ptr<LongCommands> long_commands_;
+  std::unique_ptr<SkipVotes> skip_votes_;
+  std::unique_ptr<node::Placement> placement_;
+  std::unique_ptr<Backups> backups_;
+  std::unique_ptr<Services> services_;
+  std::unique_ptr<NodeCaches> caches_;
+  std::unique_ptr<NodeAdmin> admin_;
+  std::unique_ptr<Console> console_;
+  std::unique_ptr<PasswordWorker> passwords_;
+  std::unique_ptr<AuditLog> audit_;  // Null if access control is off; `gate_` is then null too.
+  std::unique_ptr<NodeAuthenticator> gate_;
+  std::unique_ptr<NodeAccess> access_;
+  std::unique_ptr<kv::Api> kv_;
+  std::unique_ptr<KeyGroups> key_groups_;  // tells kv_ which groups store the keys
+  std::unique_ptr<kv::Keyspaces> keyspaces_;
+  std::shared_ptr<listener::Tls> tls_;  // for clients; null without TLS
+  http::Router router_;
+  std::unique_ptr<http::Server> http_;
+  uint16_t http_port_ = 0;
+  std::unique_ptr<RespTopology> resp_topology_;
+  std::unique_ptr<resp::Frontend> resp_;
+  uint16_t resp_port_ = 0;
+  std::unique_ptr<resp::Frontend> sentinel_;  // null without a Sentinel port
+  std::unique_ptr<Provisioner> provisioner_;
+  ClusterEventLogger event_logger_{log_};
+  bool ready_ = false;       // the readiness that was last logged
+  std::string why_ = "new";  // the reason for being unready; empty if ready
+  Instant why_since_;
+  bool is_told_ = false;
+  Instant lag_at_;  // next update of the replication lag
+  uint64_t refusals_logged_ = 0;
+  uint64_t lost_writes_logged_ = 0;
+  uint64_t diverged_logged_ = 0;  // diverged replicas already logged
+  Instant refusals_at_;           // earliest time to log refused links again
+  bool stopping_ = false;
+  bool hands_over_ = false;
+  Instant save_until_;
+};
+
+}  // namespace quorate::server

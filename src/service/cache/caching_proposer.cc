@@ -1,0 +1,160 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/cache/caching_proposer.h"
+
+#include <memory>
+#include <string>
+#include <variant>
+#include <vector>
+
+#include "coherence/home_store.h"
+#include "kv/answers.h"
+#include "kv/commands.h"
+#include "service/cache/kv_rule.h"
+#include "state/routing.h"
+
+namespace quorate::service::cache {
+namespace {
+
+coherence::CacheableRead read_of(const state::Query& query, const kv::Get& get) {
+  return {query, line_of(get.keyspace, get.key), get.keyspace.value()};
+}
+
+// Runs a GetMany as one Get per key, so that each can be served from this node's cache, and
+// combines the results.
+class GetManyFanOut final : public ManyReads, public std::enable_shared_from_this<GetManyFanOut> {
+ public:
+  // REQUIRES: `query` is a GetMany with `keys` keys.
+  GetManyFanOut(coherence::CacheFront& front, const state::Query& query, size_t keys, Done done)
+      : ManyReads(keys), front_(front), query_(query), body_(query.body), done_(std::move(done)) {
+    std::string_view bytes = body_;
+    routing_ = take_routing(bytes);
+    const Result<kv::Query> decoded = kv::decode_query(bytes);
+    many_ = std::get<kv::GetMany>(*decoded);
+    answers_.resize(keys);
+  }
+
+ private:
+  void start(size_t at) override {
+    const kv::Get each{many_.keyspace, many_.keys[at], many_.with_values};
+    std::string body;
+    begin_routed(routing_, body);
+    kv::encode(each, body);
+    state::Query single = query_;
+    single.body = body;
+    front_.read(read_of(single, each), [all = shared_from_this(), at](const Status& status,
+                                                                      std::string_view answer,
+                                                                      const AnswerOrigin& origin) {
+      const bool is_refused = status.ok() && code_of(answer) == Code::kUnavailable;
+      if (all->add_result(is_refused ? Status(Reason::kSettingsChanged) : status, answer.size())) {
+        all->answers_[at] = answer;
+        all->origin_ = origin;
+      }
+      all->ended();
+    });
+  }
+  void finish(const Status& failure) override {
+    if (!failure.ok() && failure.code() != Code::kTooLarge) {
+      done_(failure, {}, origin_);
+      return;
+    }
+    kv::GetManyResult items;
+    for (const std::string& answer : answers_) {
+      const kv::Answer each = failure.ok() ? kv::decode_answer(answer) : kv::Answer(Status());
+      const auto* const found = std::get_if<kv::GetResult>(&each);
+      items.items.push_back(found == nullptr ? kv::Item() : found->item);
+    }
+    std::string whole;
+    kv::encode(failure.ok() ? kv::Answer(std::move(items)) : kv::Answer(failure), whole);
+    done_(Status(), whole, origin_);
+  }
+
+  coherence::CacheFront& front_;
+  state::Query query_;
+  const std::string body_;  // the keys of many_ point into it
+  RoutingHeader routing_;
+  kv::GetMany many_;
+  std::vector<std::string> answers_;
+  AnswerOrigin origin_;
+  Done done_;
+};
+
+}  // namespace
+
+void CachingProposer::query(const state::Query& query, Done done) {
+  if (front_ == nullptr || query.service != ServiceId::kKv ||
+      query.mode.consistency != Consistency::kLinearizable) {
+    return cluster_.query(query, std::move(done));
+  }
+  const Result<kv::Query> decoded = kv::decode_query(without_routing(query.body));
+  const auto* const get = decoded.ok() ? std::get_if<kv::Get>(&*decoded) : nullptr;
+  if (get != nullptr) {
+    return front_->read(read_of(query, *get), std::move(done));
+  }
+  const auto* const many = decoded.ok() ? std::get_if<kv::GetMany>(&*decoded) : nullptr;
+  if (many == nullptr) {
+    return cluster_.query(query, std::move(done));
+  }
+  std::make_shared<GetManyFanOut>(*front_, query, many->keys.size(), std::move(done))->go_on();
+}
+
+namespace {
+
+using coherence::HomeAnswer;
+
+// A cache value that is not in the Raft log comes from its group's leader (its "home"), as an
+// encoded HomeAnswer. Replaces such a response in `answer` with just the value.
+PeekResult value_at_home(std::string& answer) {
+  const Result<HomeAnswer> found = coherence::decode_home_answer(answer);
+  if (!found.ok()) {
+    return PeekResult::kNothing;
+  }
+  const bool has_value = found->state == HomeAnswer::State::kValue;
+  answer.erase(0, answer.size() - found->value.size());
+  return has_value ? PeekResult::kFound : PeekResult::kAbsent;
+}
+
+PeekResult value_of_key(std::string& answer) {
+  const kv::Answer decoded = kv::decode_answer(answer);
+  const auto* const found = std::get_if<kv::GetResult>(&decoded);
+  const auto* const refusal = std::get_if<Status>(&decoded);
+  if (refusal != nullptr && refusal->code() != Code::kNotFound) {
+    return PeekResult::kNothing;  // e.g. the key is a hash; a normal read reports the error
+  }
+  if (found == nullptr || !found->item.found() || found->item.value == kLoadingMark) {
+    return PeekResult::kAbsent;
+  }
+  const std::string_view value = found->item.value;
+  const auto at = static_cast<size_t>(value.data() - answer.data());
+  answer.resize(at + value.size());
+  answer.erase(0, at);
+  return PeekResult::kFound;
+}
+
+}  // namespace
+
+PeekResult peek(coherence::CacheFront& front, const Region& region, std::string_view key,
+                std::string& scratch, std::string& value) {
+  const bool is_at_home = region.settings.is_at_home();
+  const uint32_t number = region.keyspace.value();
+  scratch.clear();
+  if (is_at_home) {
+    coherence::encode(coherence::HomeRequest{.region = number, .key = key, .epoch = region.epoch()},
+                      scratch);
+  } else {
+    begin_routed(region.routing(), scratch);
+    kv::encode(kv::Get{region.keyspace, key}, scratch);
+  }
+  coherence::CacheableRead read;
+  read.query.body = scratch;
+  read.line = coherence::line_of_key(number, key);
+  read.region = number;
+  if (!front.hit(read, value)) {
+    return PeekResult::kNothing;
+  }
+  if (is_at_home) {
+    return value_at_home(value);
+  }
+  return value_of_key(value);
+}
+
+}  // namespace quorate::service::cache

@@ -1,0 +1,474 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/task/run_lifecycle.h"
+
+#include <map>
+#include <set>
+#include <utility>
+
+#include "base/limits.h"
+
+namespace quorate::service::task {
+namespace {
+
+template <class T>
+void set_if(const std::optional<T>& from, T& to) {
+  to = from.value_or(to);
+}
+
+bool has_same_needs(const Submit::Task& a, const Submit::Task& b) {
+  return a.family == b.family && a.cpu == b.cpu && a.memory == b.memory && a.slots == b.slots &&
+         a.locks == b.locks && a.labels == b.labels && a.alone == b.alone;
+}
+
+// Returns the number of tasks that depend on this task, including cancelled ones.
+size_t followers_of(const Run& run, TaskNumber number) {
+  const auto found = run.followers.find(number);
+  if (found == run.followers.end()) {
+    return 0;
+  }
+  return found->second.size();
+}
+
+size_t size_of_task(const Submit::Task& task) {
+  constexpr size_t kRest = 64;  // an estimate for the key and the short fields
+  return kRest + task.name.size() + task.payload.size() + task.arguments.size();
+}
+
+// Cancelling or erasing many tasks takes several log entries, and a timer triggers each next step.
+// Returns that timer's name, which must be a table key. The key of the run's record already names
+// the deadline timer, so this timer borrows the key of the run's shared data.
+std::string work_item(RunNumber run) { return run_key(Kind::kShared, run); }
+
+Stamp end_of_time(const RunRecord& run) {
+  const Duration limit = run.settings.time_limit;
+  if (limit == Duration()) {
+    return Stamp::never();
+  }
+  return run.created_at + limit;
+}
+
+Stamp end_of_idleness(const RunRecord& run) {
+  const Duration limit = run.settings.seal_after;
+  if (limit == Duration() || run.counts.living() != 0) {
+    return Stamp::never();
+  }
+  return run.changed_at + limit;
+}
+
+Stamp deadline_of(const RunRecord& run) {
+  if (run.dropped) {
+    return Stamp::never();
+  }
+  if (run.state == RunState::kEnded) {
+    return run.ended_at + run.settings.keep;
+  }
+  if (run.outcome != RunOutcome::kNone) {
+    return Stamp::never();
+  }
+  return std::min(end_of_time(run), end_of_idleness(run));
+}
+
+RunOutcome outcome_of(const Counts& counts) {
+  if (counts.failed + counts.lost + counts.not_run > 0) {
+    return RunOutcome::kFailed;
+  }
+  if (counts.cancelled > 0) {
+    return RunOutcome::kCancelled;
+  }
+  return RunOutcome::kPassed;
+}
+
+void finish_if_done(Run& run, const ApplyContext& context) {
+  RunRecord& record = *run.record;
+  const bool is_whole = record.state == RunState::kSealed ||
+                        (record.state == RunState::kOpen && record.outcome != RunOutcome::kNone);
+  if (is_whole && record.counts.living() == 0) {
+    record.state = RunState::kEnded;
+    if (record.outcome == RunOutcome::kNone) {
+      record.outcome = outcome_of(record.counts);
+    }
+    record.ended_at = context.at;
+  }
+}
+
+}  // namespace
+
+// ---- submitting ---------------------------------------------------------------------------------
+
+// Adds tasks to a run, and creates the run if necessary. A client may safely repeat a submission:
+// if the run already has a task at a position, the submitted task is skipped and counted as
+// `known`.
+Answer RunLifecycle::run(const Submit& command, const ApplyContext& context) {
+  const Run* const before = scheduler_.find_run(command.pool, command.run);
+  const uint64_t there = before == nullptr ? 0 : before->record->tasks;
+  const uint64_t first = command.first == 0 ? there + 1 : command.first;
+  if (first > there + 1) {
+    return Status(Code::kPreconditionFailed, "tasks are missing before position " +
+                                                 std::to_string(first) + ": the run has " +
+                                                 std::to_string(there));
+  }
+  const size_t known = std::min<uint64_t>(command.tasks.size(), there + 1 - first);
+  RETURN_IF_ERROR(check_tasks(before, command, first, known));
+  RETURN_IF_ERROR(check_shared(before, command.plan));
+  const Result<Run*> made = scheduler_.find_or_make(command.pool, command.run, context);
+  RETURN_IF_ERROR(made);
+  Run& run = **made;
+  configure(run, command.plan);
+  if (!run.stands) {
+    // Fair scheduling prefers the run that has used the least worker time. A run that had no
+    // waiting tasks may have used far less than the others, and would now starve them. So raise its
+    // usage to the lowest usage among the competing runs of the same priority.
+    const uint64_t rank = run.rank();
+    const auto turn = run.pool->order.lower_bound({.rank = rank});
+    if (turn != run.pool->order.end() && turn->rank == rank) {
+      run.record->served = std::max(run.record->served, turn->served);
+    }
+  }
+  for (size_t at = known; at < command.tasks.size(); ++at) {
+    tasks_.add(run, TaskNumber(static_cast<uint32_t>(first + at)), command.tasks[at]);
+  }
+  if (command.last && run.record->state == RunState::kOpen) {
+    run.record->state = RunState::kSealed;
+  }
+  work(run, context);
+  return SubmitResult{first, command.tasks.size() - known, known};
+}
+
+// Checks that the command's tasks can be added to the run. `known` is the number of leading tasks
+// that the run already has; they are skipped.
+Status RunLifecycle::check_tasks(const Run* run, const Submit& command, uint64_t first,
+                                 size_t known) const {
+  const uint64_t added = command.tasks.size() - known;
+  if (added == 0) {
+    return Status::success();
+  }
+  if (run != nullptr &&
+      (run->record->state != RunState::kOpen || run->record->outcome != RunOutcome::kNone)) {
+    return Status(Code::kPreconditionFailed,
+                  "the run accepts no more tasks: it was sealed, or has ended. Choose another "
+                  "name, or drop the old run first");
+  }
+  if (first + command.tasks.size() - 1 > limits::kTasksOfRunMax) {
+    return Status(Code::kQuotaExceeded, "the run has reached its limit of tasks");
+  }
+  size_t bytes = 0;
+  std::set<std::string> needs;
+  std::map<TaskNumber, size_t> followers;
+  for (size_t at = known; at < command.tasks.size(); ++at) {
+    const Submit::Task& task = command.tasks[at];
+    bytes += size_of_task(task);
+    if (at == known || !has_same_needs(task, command.tasks[at - 1])) {
+      needs.insert(needs_key(task));
+    }
+    for (const auto* const list : {&task.after, &task.after_success}) {
+      for (const TaskNumber other : *list) {
+        if (other.value() >= first + at) {
+          return Status(Code::kInvalidArgument,
+                        "task " + std::to_string(first + at) + " waits for task " +
+                            std::to_string(other.value()) + ", which must come before it");
+        }
+        ++followers[other];
+      }
+    }
+  }
+  for (const auto& [number, count] : followers) {
+    if (count + (run == nullptr ? 0 : followers_of(*run, number)) > limits::kTaskFollowersMax) {
+      return Status(Code::kQuotaExceeded, "too many tasks wait for task " +
+                                              std::to_string(number.value()) +
+                                              ": let them wait for an intermediate task");
+    }
+  }
+  const Pool* const pool = scheduler_.find_pool(command.pool);
+  if (pool != nullptr) {
+    std::erase_if(needs, [pool](const std::string& key) { return pool->shapes.contains(key); });
+  }
+  const size_t shapes = pool == nullptr ? 0 : pool->shapes.size();
+  if (shapes + needs.size() > limits::kTaskShapesMax) {
+    return Status(Code::kQuotaExceeded,
+                  "the tasks of the pool have too many different requirements");
+  }
+  if (!scheduler_.has_room(bytes)) {
+    return full_of("bytes of tasks");
+  }
+  return Status::success();
+}
+
+// Checks that the table has room for `plan.shared`, the data that workers receive with each task of
+// the run. The check always passes if the data does not grow.
+Status RunLifecycle::check_shared(const Run* run, const SettingsUpdate& plan) const {
+  const size_t size = plan.shared.value_or("").size();
+  const auto before =
+      run == nullptr ? std::nullopt : table_.find(run_key(Kind::kShared, run->number));
+  const size_t old = before.value_or("").size();
+  if (size > old && !scheduler_.has_room(size - old)) {
+    return Status(Code::kQuotaExceeded,
+                  "the group has no room for 'shared': drop runs that have ended");
+  }
+  return Status::success();
+}
+
+void RunLifecycle::configure(Run& run, const SettingsUpdate& plan) {
+  scheduler_.touch(run);
+  if (plan == SettingsUpdate()) {
+    schedule(run);
+    return;
+  }
+  run.stand_down();
+  RunRecord record = *run.record;
+  Settings& settings = record.settings;
+  set_if(plan.priority, settings.priority);
+  set_if(plan.weight, settings.weight);
+  set_if(plan.failures_max, settings.failures_max);
+  set_if(plan.time_limit, settings.time_limit);
+  set_if(plan.retries, settings.retries);
+  set_if(plan.backoff, settings.backoff);
+  set_if(plan.keep, settings.keep);
+  set_if(plan.suite, settings.suite);
+  set_if(plan.seal_after, settings.seal_after);
+  run.record = OwnedVerb<RunRecord>(record);
+  run.stand();
+  schedule(run);
+  if (plan.shared.has_value()) {
+    table_.put(run_key(Kind::kShared, run.number), *plan.shared);
+  }
+}
+
+Answer RunLifecycle::run(const Configure& command, const ApplyContext& context) {
+  const Run* const before = scheduler_.find_run(command.pool, command.run);
+  const bool is_new = before == nullptr;
+  RETURN_IF_ERROR(check_shared(before, command.plan));
+  const Result<Run*> made = scheduler_.find_or_make(command.pool, command.run, context);
+  RETURN_IF_ERROR(made);
+  configure(**made, command.plan);
+  scheduler_.bump_wake_count();
+  return ConfigureResult{is_new};
+}
+
+// ---- retrying -----------------------------------------------------------------------------------
+
+// Copies the tasks into a new run with the same settings. The old run keeps its results.
+Answer RunLifecycle::run(const Rerun& command, const ApplyContext& context) {
+  const Run* const old = scheduler_.find_run(command.pool, command.run);
+  if (old == nullptr) {
+    return no_such_run();
+  }
+  const std::string name = std::string(command.run) + "-retry-" +
+                           std::to_string(scheduler_.totals().last_run.next().value());
+  if (name.size() > limits::kNameBytesMax) {
+    return Status(Code::kTooLarge,
+                  "the name of the run is too long to derive the name of a retry from it");
+  }
+  if (scheduler_.find_run(command.pool, name) != nullptr) {
+    return Status(Code::kAlreadyExists, "the name for the retry is taken: drop the run " + name);
+  }
+  const Settings& settings = old->record->settings;
+  Submit submit = {.run = name,
+                   .pool = command.pool,
+                   .last = true,
+                   .plan = {.priority = settings.priority,
+                            .weight = settings.weight,
+                            .failures_max = settings.failures_max,
+                            .time_limit = settings.time_limit,
+                            .retries = settings.retries,
+                            .backoff = settings.backoff,
+                            .keep = settings.keep,
+                            .suite = settings.suite,
+                            .shared = table_.find(run_key(Kind::kShared, old->number))}};
+  size_t others = 0;
+  for (const TaskNumber number : std::set(command.tasks.begin(), command.tasks.end())) {
+    Result<Submit::Task> task = task_to_retry(*old, number);
+    RETURN_IF_ERROR(task);
+    others += task->after.size() + task->after_success.size();
+    if (others > limits::kTaskAfterOfBatchMax) {
+      return Status(Code::kTooLarge, "these tasks wait for too many others: retry fewer at a time");
+    }
+    // The copy in the new run gets no dependencies. They have all ended, and their task numbers are
+    // only valid in the original run.
+    task->after = task->after_success = {};
+    submit.tasks.push_back(std::move(*task));
+  }
+  if (const FieldError error = submit.error(); error.code != Code::kOk) {
+    return Status(error.code, std::string(error.text));
+  }
+  // Copy `submit`, because its tasks point into the table, which run() is about to change.
+  const Answer answer = run(*OwnedVerb<Submit>(submit), context);
+  if (std::holds_alternative<Status>(answer)) {
+    return answer;
+  }
+  return RerunResult{scheduler_.find_run(command.pool, name)->record->name};
+}
+
+Result<Submit::Task> RunLifecycle::task_to_retry(const Run& run, TaskNumber number) const {
+  if (!has_task(run, number)) {
+    return Status(Code::kNotFound, "the run has no such task");
+  }
+  Task task = scheduler_.task_of(run, number);
+  const std::string title = "task " + std::to_string(number.value());
+  if (task.task_status.state != TaskState::kEnded) {
+    return Status(Code::kPreconditionFailed, title + " has not ended");
+  }
+  for (const auto* const list : {&task.spec.after_success, &task.spec.after}) {
+    for (const TaskNumber other : *list) {
+      const TaskStatus task_status = scheduler_.task_status_of(run.number, other);
+      const bool has_ended = task_status.state == TaskState::kEnded;
+      if (!has_ended ||
+          (list == &task.spec.after_success && !is_success(task_status.last.verdict))) {
+        return Status(Code::kPreconditionFailed,
+                      title + " needs task " + std::to_string(other.value()) + ", which has not " +
+                          (has_ended ? "succeeded" : "ended"));
+      }
+    }
+  }
+  return std::move(task.spec);
+}
+
+// ---- cancelling ---------------------------------------------------------------------------------
+
+Answer RunLifecycle::run(const Cancel& command, const ApplyContext& context) {
+  Run* const run = scheduler_.find_run(command.pool, command.run);
+  if (run == nullptr) {
+    return no_such_run();
+  }
+  const uint64_t before = run->record->counts.living();
+  if (command.tasks.empty()) {
+    if (run->record->state != RunState::kEnded) {
+      run->stop(RunOutcome::kCancelled, command.reason);
+    }
+    work(*run, context);
+    return CancelResult{before};
+  }
+  if (!std::all_of(command.tasks.begin(), command.tasks.end(),
+                   [run](TaskNumber task) { return has_task(*run, task); })) {
+    return Status(Code::kNotFound, "the run has no such task");
+  }
+  uint64_t count = 0;
+  for (const TaskNumber task : command.tasks) {
+    const TaskStatus task_status = scheduler_.task_status_of(run->number, task);
+    if (task_status.state != TaskState::kEnded) {
+      spend(tasks_.end_unrun(*run, task, Verdict::kCancelled, context));
+      ++count;
+    }
+  }
+  work(*run, context);
+  return CancelResult{count};
+}
+
+Answer RunLifecycle::run(const Drop& command, const ApplyContext& context) {
+  Run* const run = scheduler_.find_run(command.pool, command.run);
+  if (run == nullptr) {
+    return no_such_run();
+  }
+  if (run->record->state != RunState::kEnded) {
+    return Status(Code::kPreconditionFailed, "the run has not ended; cancel it first");
+  }
+  drop(*run, context);
+  return DropResult{};
+}
+
+void RunLifecycle::drop(Run& run, const ApplyContext& context) {
+  run.record->dropped = true;
+  run.pool->names.erase(run.pool->names.find(run.record->name));
+  scheduler_.touch(run);
+  work(run, context);
+}
+
+// ---- incremental work --------------------------------------------------------------------------
+
+// Advances a run after a change: ends the tasks that can no longer run, and finishes the run if it
+// is done. A dropped run is deleted, but only when no worker can still be running one of its tasks,
+// because such a task holds resources and locks.
+void RunLifecycle::work(Run& run, const ApplyContext& context) {
+  scheduler_.bump_wake_count();
+  ++run.pool->changes;
+  scheduler_.touch(run);
+  run.record->changed_at = context.at;
+  if (run.record->dropped) {
+    if (!run.stopping.empty() || !purge(run)) {
+      schedule(run);
+    }
+    return;
+  }
+  const bool is_over = run.record->outcome != RunOutcome::kNone;
+  while (steps_left_ > 0) {
+    const std::optional<TaskNumber> next = run.next_to_end();
+    if (!next.has_value()) {
+      break;
+    }
+    --steps_left_;
+    spend(tasks_.end_unrun(run, *next, is_over ? Verdict::kCancelled : Verdict::kNotRun, context));
+  }
+  finish_if_done(run, context);
+  schedule(run);
+}
+
+bool RunLifecycle::purge(Run& run) {
+  const std::string tasks = run_key(Kind::kTask, run.number);
+  for (;; --steps_left_) {
+    KeyParts parts;
+    const Table::Cursor first = table_.at_or_after(tasks);
+    if (!first.valid() || !first.key().starts_with(tasks)) {
+      break;
+    }
+    if (steps_left_ == 0) {
+      return false;
+    }
+    (void)parse_key(first.key(), parts);
+    tasks_.erase(run, parts.task);
+  }
+  erase_all(table_, run_key(Kind::kUnfit, run.number));
+  if (run.has_work) {
+    due_.remove(Stamp(), work_item(run.number));
+  }
+  if (run.deadline != Stamp::never()) {
+    due_.remove(run.deadline, run_key(Kind::kRun, run.number));
+  }
+  table_.erase(run_key(Kind::kShared, run.number));
+  scheduler_.forget(run);
+  return true;
+}
+
+// Updates the run's two timers: its deadline, and the timer that continues cancelling or erasing
+// its tasks if one log entry was not enough.
+void RunLifecycle::schedule(Run& run) {
+  const std::string key = run_key(Kind::kRun, run.number);
+  const Stamp deadline = deadline_of(*run.record);
+  if (deadline != run.deadline) {
+    if (run.deadline != Stamp::never()) {
+      due_.remove(run.deadline, key);
+    }
+    if (deadline != Stamp::never()) {
+      due_.add(deadline, key);
+    }
+    run.deadline = deadline;
+  }
+  const bool has_work = run.record->dropped ? run.stopping.empty() : run.next_to_end().has_value();
+  if (has_work != run.has_work) {
+    if (has_work) {
+      due_.add(Stamp(), work_item(run.number));
+    } else {
+      due_.remove(Stamp(), work_item(run.number));
+    }
+    run.has_work = has_work;
+  }
+}
+
+void RunLifecycle::schedule_all() {
+  for (const auto& [number, run] : scheduler_.runs()) {
+    schedule(*scheduler_.find_run(number));
+  }
+}
+
+void RunLifecycle::pass_deadline(Run& run, const ApplyContext& context) {
+  if (run.record->state == RunState::kEnded) {
+    drop(run, context);
+    return;
+  }
+  if (run.deadline < end_of_time(*run.record)) {
+    run.record->state = RunState::kSealed;  // the run was idle for Settings::seal_after
+  } else {
+    run.stop(RunOutcome::kTimedOut);
+  }
+  work(run, context);
+}
+
+}  // namespace quorate::service::task

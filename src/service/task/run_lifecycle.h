@@ -1,0 +1,68 @@
+// SPDX-License-Identifier: Apache-2.0
+// RunLifecycle: handles the commands that create, change, retry, cancel and drop a run, and the
+// follow-up work after each change.
+//
+// Long operations, such as cancelling or erasing a run, are incremental: one command handles at
+// most kTaskStepMax tasks. If work is left, the run sets a timer, which makes the leader propose
+// another command. In the meantime, tasks that await cancellation are not given to workers.
+#pragma once
+
+#include <algorithm>
+#include <cstdint>
+
+#include "service/task/scheduler_index.h"
+#include "service/task/task_lifecycle.h"
+#include "service/task/verbs.h"
+#include "state/deadline_queue.h"
+#include "state/table.h"
+
+namespace quorate::service::task {
+
+class RunLifecycle {
+ public:
+  RunLifecycle(Table& table, DeadlineQueue& due, SchedulerIndex& scheduler, TaskLifecycle& tasks)
+      : table_(table), due_(due), scheduler_(scheduler), tasks_(tasks) {}
+
+  // Large runs are cancelled or erased over several commands, to keep each command short. Sets how
+  // many tasks the next command may cancel or erase. Called before each command.
+  void begin(uint64_t steps = limits::kTaskStepMax) { steps_left_ = steps; }
+  void spend(uint64_t steps) { steps_left_ -= std::min(steps_left_, steps); }
+  Answer run(const Submit& command, const ApplyContext& context);
+  Answer run(const Configure& command, const ApplyContext& context);
+  Answer run(const Cancel& command, const ApplyContext& context);
+  Answer run(const Rerun& command, const ApplyContext& context);
+  Answer run(const Drop& command, const ApplyContext& context);
+  // Does the follow-up work for a run: cancels tasks that cannot run any more, ends the run if all
+  // tasks are done, and updates its timers. It must be called after each change to the run. If the
+  // run was dropped, this may delete the Run object.
+  void work(Run& run, const ApplyContext& context);
+  // Handles the expired timer of a run. An idle run is sealed (closed to new tasks), a run over its
+  // time limit is stopped, and an ended run is dropped, which may delete the Run object.
+  void pass_deadline(Run& run, const ApplyContext& context);
+  // Schedules the timers of all runs after a snapshot has been restored.
+  void schedule_all();
+
+  [[nodiscard]] bool has_steps() const { return steps_left_ > 0; }
+
+ private:
+  void configure(Run& run, const SettingsUpdate& plan);
+  [[nodiscard]] Status check_tasks(const Run* run, const Submit& command, uint64_t first,
+                                   size_t known) const;
+  [[nodiscard]] Status check_shared(const Run* run, const SettingsUpdate& plan) const;
+  // Returns the definition of a task, so that it can be run again. Fails if the task has not ended,
+  // or if its dependencies are not satisfied.
+  [[nodiscard]] Result<Submit::Task> task_to_retry(const Run& run, TaskNumber number) const;
+  void drop(Run& run, const ApplyContext& context);
+  // Erases the tasks of a dropped run, up to the limit per command that begin() has set. Returns
+  // true if all tasks are gone and the Run object has been deleted.
+  [[nodiscard]] bool purge(Run& run);
+  void schedule(Run& run);
+
+  Table& table_;
+  DeadlineQueue& due_;
+  SchedulerIndex& scheduler_;
+  TaskLifecycle& tasks_;
+  uint64_t steps_left_ = 0;
+};
+
+}  // namespace quorate::service::task

@@ -1,0 +1,89 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/task/scheduler_index.h"
+
+#include <gtest/gtest.h>
+
+#include <string>
+
+namespace quorate::service::task {
+namespace {
+
+class TaskBook : public ::testing::Test {
+ protected:
+  task::Run& make(std::string_view name) { return **scheduler.find_or_make("p", name, {}); }
+
+  Table table;
+  SchedulerIndex scheduler{table, 1'000};
+};
+
+TEST_F(TaskBook, records_reach_the_table_only_when_they_are_saved) {
+  task::Run& run = make("r");
+  scheduler.touch(run);
+  run.record->served = 7;
+  EXPECT_EQ(table.size(), 0u);
+  scheduler.save("hand");
+  scheduler.check_invariants();
+  EXPECT_EQ(parsed<RunRecord>(*table.find(run_key(Kind::kRun, run.number))).served, 7u);
+  EXPECT_EQ(parsed<Totals>(*table.find(totals_key())),
+            (Totals{.last_run = run.number, .hand = "hand"}));
+  EXPECT_TRUE(scheduler.has_room(1'000 - table.bytes()));
+  EXPECT_FALSE(scheduler.has_room(1'001 - table.bytes()));
+}
+
+TEST_F(TaskBook, a_pool_is_removed_with_its_last_run_and_worker) {
+  task::Run& run = make("r");
+  Worker& worker = scheduler.find_or_make_worker("p", "w");
+  scheduler.touch(run);
+  scheduler.touch(worker);
+  EXPECT_FALSE(scheduler.has_run("other", run.number));
+  scheduler.forget(run);
+  EXPECT_NE(scheduler.find_pool("p"), nullptr);
+  scheduler.forget(worker);
+  EXPECT_EQ(scheduler.find_pool("p"), nullptr);
+  scheduler.save("");
+  EXPECT_EQ(table.size(), 1u) << "only the totals";
+}
+
+TEST_F(TaskBook, a_replaced_worker_instance_is_refused) {
+  scheduler.find_or_make_worker("p", "w").record->instance = Sequence(5);
+  EXPECT_TRUE(scheduler.find_instance("p", "w", {}).ok());
+  EXPECT_TRUE(scheduler.find_instance("p", "w", Sequence(5)).ok());
+  EXPECT_EQ(scheduler.find_instance("p", "w", Sequence(4)).status().code(), Code::kLeaseLost);
+  EXPECT_EQ(scheduler.find_instance("p", "v", {}).status().code(), Code::kNotFound);
+}
+
+TEST_F(TaskBook, the_run_with_the_least_service_per_weight_is_scheduled_first) {
+  task::Run& light = make("light");
+  task::Run& heavy = make("heavy");
+  heavy.record->settings.weight = 30;
+  const Task task = {.number = TaskNumber(1)};
+  Pool& pool = *light.pool;
+  light.stand_in_line(task, pool.shape_of(task.spec));
+  heavy.stand_in_line(task, pool.shape_of(task.spec));
+  light.charge(task.spec, Duration::seconds(1), {});
+  heavy.charge(task.spec, Duration::seconds(2), {});
+  EXPECT_EQ(pool.order.begin()->run, heavy.number);
+  heavy.charge(task.spec, Duration::seconds(4), Duration::seconds(2));
+  EXPECT_EQ(pool.order.begin()->run, light.number);
+  light.stop(RunOutcome::kCancelled, "enough");
+  light.stop(RunOutcome::kTimedOut);
+  EXPECT_EQ(light.record->reason, "enough");
+  EXPECT_EQ(pool.order.size(), 1u);
+}
+
+TEST_F(TaskBook, invalid_records_are_refused) {
+  const auto restores = [this](uint64_t number, const RunRecord& record) {
+    return scheduler.restore({.kind = Kind::kRun, .run = RunNumber(number)}, encoded(record));
+  };
+  EXPECT_FALSE(scheduler.restore({.kind = Kind::kShared, .run = RunNumber(1)}, ""));
+  EXPECT_FALSE(restores(1, {.name = "r"}));
+  EXPECT_FALSE(restores(1, {.pool = "p", .name = "r", .settings = {.priority = 10}}));
+  EXPECT_FALSE(restores(1, {.pool = "p", .name = "r", .settings = {.weight = 0}}));
+  EXPECT_TRUE(restores(1, {.pool = "p", .name = "r"}));
+  EXPECT_TRUE(restores(2, {.pool = "p", .name = "r", .dropped = true}));
+  EXPECT_FALSE(restores(3, {.pool = "p", .name = "r"})) << "the name is taken";
+  EXPECT_FALSE(scheduler.restore({.kind = Kind::kUnfit, .name = "w", .run = RunNumber(1)}, "\xff"));
+}
+
+}  // namespace
+}  // namespace quorate::service::task

@@ -1,0 +1,108 @@
+// SPDX-License-Identifier: Apache-2.0
+#include "service/task/task_lifecycle.h"
+
+#include <gtest/gtest.h>
+
+#include "service/task/parts_test.h"
+
+namespace quorate::service::task {
+namespace {
+
+using TaskLifecycleTest = TaskParts;
+
+TEST_F(TaskLifecycleTest, a_result_counts_once) {
+  const Attempt attempt = lease(run, add(run), worker);
+  EXPECT_EQ(worker.cpu_free(), 1u);
+  EXPECT_EQ(report({run.number, attempt.task, attempt.token.next()}, Verdict::kPassed),
+            Disposition::kUnknown);
+  EXPECT_EQ(report(attempt, Verdict::kPassed), Disposition::kCounted);
+  EXPECT_EQ(report(attempt, Verdict::kFailed), Disposition::kKnown);
+  EXPECT_EQ(run.record->counts.passed, 1u);
+  EXPECT_EQ(worker.cpu_free(), 2u);
+  EXPECT_TRUE(run.pool->shapes.empty());
+}
+
+TEST_F(TaskLifecycleTest, a_late_result_counts_only_until_another_attempt_begins) {
+  const Attempt early = lease(run, add(run), worker);
+  const Attempt late = lease(run, add(run), worker);
+  tasks.lose(run, early.task, next());
+  tasks.lose(run, late.task, next());
+  lease(run, late.task, make_worker("v", 1));
+  EXPECT_EQ(report(early, Verdict::kPassed), Disposition::kCounted);
+  EXPECT_EQ(report(late, Verdict::kPassed), Disposition::kSuperseded);
+  EXPECT_EQ(state_of(late.task), TaskState::kRunning);
+  EXPECT_FALSE(tasks.resume(run, late, worker, next()));
+}
+
+TEST_F(TaskLifecycleTest, the_pause_before_a_retry_doubles) {
+  run.record->settings.backoff = Duration::seconds(1);
+  const TaskNumber task = add(run, {.retries = 3});
+  for (const int64_t seconds : {1, 2, 4}) {
+    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Disposition::kRepeated);
+    EXPECT_EQ(due.next(), context.at + Duration::seconds(seconds));
+    tasks.run_due(run, task, next());
+    EXPECT_EQ(state_of(task), TaskState::kWaiting);
+  }
+  EXPECT_EQ(report(lease(run, task, worker), Verdict::kPassed), Disposition::kCounted);
+  EXPECT_EQ(run.record->counts.flaky, 1u);
+}
+
+TEST_F(TaskLifecycleTest, the_pause_before_a_retry_grows_to_an_hour_at_most) {
+  run.record->settings.backoff = Duration::seconds(2'000);
+  const TaskNumber task = add(run, {.retries = 3});
+  for (const int64_t seconds : {2'000, 3'600, 3'600}) {
+    EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Disposition::kRepeated);
+    EXPECT_EQ(due.next(), context.at + Duration::seconds(seconds));
+    tasks.run_due(run, task, next());
+  }
+}
+
+TEST_F(TaskLifecycleTest, returning_a_task_restores_its_previous_attempt) {
+  const TaskNumber task = add(run, {.retries = 1});
+  EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Disposition::kRepeated);
+  const size_t records = table.size();
+  const Sequence token = scheduler.task_status_of(run.number, task).last.token;
+  const Attempt again = lease(run, task, worker);
+  EXPECT_FALSE(tasks.give_back({run.number, task, token}, next()));
+  EXPECT_TRUE(tasks.give_back(again, next()));
+  EXPECT_EQ(scheduler.task_status_of(run.number, task).last.token, token);
+  EXPECT_EQ(scheduler.task_status_of(run.number, task).tries, 1u);
+  EXPECT_EQ(table.size(), records);
+}
+
+TEST_F(TaskLifecycleTest, a_failure_skips_only_the_dependents_that_require_success) {
+  const TaskNumber first = add(run);
+  add(run, {.after = {first}});
+  const TaskNumber needy = add(run, {.after_success = {first}});
+  EXPECT_EQ(run.record->counts.blocked, 2u);
+  EXPECT_EQ(report(lease(run, first, worker), Verdict::kFailed), Disposition::kCounted);
+  EXPECT_EQ(run.waiting, 1u);
+  EXPECT_EQ(run.next_to_end(), needy);
+}
+
+TEST_F(TaskLifecycleTest, an_attempt_that_timed_out_keeps_its_lock_until_its_process_is_gone) {
+  const TaskNumber task = add(run, {.locks = {"db"}, .time_limit = Duration::seconds(1)});
+  const Attempt attempt = lease(run, task, worker);
+  tasks.run_due(run, task, next());
+  EXPECT_EQ(state_of(task), TaskState::kEnded);
+  EXPECT_TRUE(run.pool->locks.contains("db"));
+  EXPECT_TRUE(tasks.end_stopping(run, attempt));
+  EXPECT_FALSE(tasks.end_stopping(run, attempt));
+  EXPECT_TRUE(run.pool->locks.empty());
+  tasks.erase(run, task);
+  EXPECT_EQ(table.size(), 0u);
+}
+
+TEST_F(TaskLifecycleTest, an_attempt_of_an_unknown_worker_is_not_restored) {
+  const KeyParts parts = {
+      .kind = Kind::kTask, .run = run.number, .task = add(run), .part = TaskRecordKind::kStatus};
+  EXPECT_FALSE(tasks.restore(
+      parts, encoded(TaskStatus{.state = TaskState::kRunning, .last = {.worker = "v"}})));
+  EXPECT_FALSE(tasks.restore(parts, encoded(TaskStatus{.state = TaskState::kBlocked})));
+  EXPECT_TRUE(tasks.restore(
+      parts, encoded(TaskStatus{.state = TaskState::kRunning, .last = {.worker = "w"}})));
+  EXPECT_EQ(worker.running(), 1u);
+}
+
+}  // namespace
+}  // namespace quorate::service::task
