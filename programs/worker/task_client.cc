@@ -199,8 +199,8 @@ TaskClient::TaskClient(const client::Options& options, std::function<bool()> is_
       is_over_(std::move(is_over)) {}
 
 // Sends a request to the task service. By default, the request may be retried, because the service
-// detects duplicates. The requests Take and Register are not idempotent, so their callers override
-// that default with `how`.
+// detects duplicates. The requests LeaseTasks and Register are not idempotent, so their callers
+// override that default with `how`.
 template <class V>
 client::ResponseOrError<V> TaskClient::ask(const V& verb, client::Call how) {
   how.is_over = is_over_;

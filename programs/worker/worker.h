@@ -4,11 +4,11 @@
 // A worker is a separate process and uses only the cluster's public API, so a task cannot harm a
 // node. Its parts are:
 //
-//   ClusterLink     communicates with the cluster
-//   Job      turns leased tasks into processes, and their exits into results
-//   Machine  runs the processes (programs/runner)
-//   OutputStore  stores their output, which OutputServer serves
-//   Guard    kills them all if the worker is killed
+//   ClusterLink   communicates with the cluster
+//   Job           turns leased tasks into processes, and their exits into results
+//   ProcessPool   runs the processes (programs/runner)
+//   OutputStore   stores their output, which OutputServer serves
+//   OrphanKiller  kills them all if the worker is killed
 #pragma once
 
 #include <cstdint>

@@ -4,8 +4,8 @@
 // home). The format is in docs/formats/cache.md.
 //
 //   holder                          home
-//     |------ LeaseRequest(sent) ----------->|      with the heartbeats between nodes
-//     |<----- LeaseGrant(sent, session) ---|
+//     |------ LeaseRequest(sent) ---->|      with the heartbeats between nodes
+//     |<-- LeaseGrant(sent, session) -|
 //     |<----- Invalidation #n --------|      before a write, and again with each renewal
 //     |------ Acknowledgement #n ---->|
 #pragma once

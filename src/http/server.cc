@@ -42,7 +42,7 @@ listener::Connections::Limits limits_of(const ServerOptions& options) {
                         options.write_timeout, options.stream_ping})};
 }
 
-// The result is never Shared::kLargeBodies.
+// The result is never SharedState::kLargeBodies.
 uint32_t flow_of(const LiveExchange& exchange) {
   const Caller* const caller = exchange.request().caller.get();
   if (caller != nullptr) {

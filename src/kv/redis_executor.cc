@@ -35,7 +35,7 @@ constexpr size_t kKeptBufferBytes = 2 * kPipelineReplyBytes;
 // bytes. The remaining commands need a new request, which an overloaded node can reject.
 constexpr uint64_t kPipelineWorkBytes = limits::kValueBytesMax;
 // These two divisors limit how long it takes to apply one log entry. A batch of pipelined commands
-// stops early once it has used 1/64 of a command's work limit (Budget::steps). Once a whole log
+// stops early once it has used 1/64 of a command's work limit (WorkBudget::steps). Once a whole log
 // entry has used 1/16 of that limit, its remaining batches are rejected as overloaded.
 constexpr uint64_t kPipelineStepsDivisor = 64;
 constexpr uint64_t kEntryStepsDivisor = 16;

@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // RedisExecutor: the part of the key-value state machine that executes batches of Redis commands
-// (Runs). A batch is applied from the log, run as a read, or run speculatively on the leader.
+// (RedisBatch). A batch is applied from the log, run as a read, or run speculatively on the leader.
 // RedisExecutor also does background work: it frees the elements of deleted collections, puts back
 // elements whose blocking pop was not acknowledged, removes the subscriptions of dead nodes, and
 // evicts keys.

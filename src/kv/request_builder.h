@@ -6,12 +6,11 @@
 // the parameter of the same name, except for the members below:
 //
 //   member        parameters that set it
-//   Expiration      "ttl"; some requests also accept "keep_ttl", "persist" or "expires_at_ms"
+//   Expiration    "ttl"; some requests also accept "keep_ttl", "persist" or "expires_at_ms"
 //   Condition     one of "if_absent", "if_present", "if_version", "if_modified", "if_value"
 //   Range         "prefix", or "start" and "end"; also "resume" in Scan, and "all" in DeleteRange
 //   with_values   "keys_only", which has the opposite meaning
-//   keyspace      none: the caller resolves the keyspace's name, and passes the id to
-//   RequestBuilder
+//   keyspace      none: the caller resolves the keyspace's name, and passes its id
 //
 // The other services use FieldInput (verb/form.h) for this purpose.
 #pragma once

@@ -6,12 +6,12 @@
 // dispatches each command or query to one of them. A component only depends on those listed below
 // it:
 //
-//   KeyCommands  KeyspaceCommands  KeyQueries  RedisExecutor   execute commands and queries
+//   KeyCommands  KeyspaceCommands  KeyQueries  RedisExecutor  execute commands and queries
 //   UndoLog                                                   rolls changes back
-//   Keys                                                   changes and expires keys
-//   KeyspaceTable  SecondaryIndexes                               sizes and quotas; indexes
-//   RedisRows                                                   collection elements, subscriptions
-//   Table  ChangeLog                                       records; revision and history
+//   Keys                                                      changes and expires keys
+//   KeyspaceTable  SecondaryIndexes                           sizes and quotas; indexes
+//   RedisRows                                                 collection elements, subscriptions
+//   Table  ChangeLog                                          records; revision and history
 //
 // Invariants:
 //   1. A write never takes a keyspace over its quota, unless the keyspace has an eviction policy.

@@ -277,7 +277,7 @@ void Node::tick() {
       ticker_.tick_groups();
     }
     if (ticker_.take_heartbeat()) {
-      beat();
+      send_heartbeats();
     }
     requests_.tick();
     caching_.advance();
@@ -334,7 +334,7 @@ void Node::check_clock_skew() {
   }
 }
 
-void Node::beat() {
+void Node::send_heartbeats() {
   if (!failure().ok()) {
     // The node has failed, but the process may stay up. Send no heartbeats, so that the peers
     // notice and elect new leaders.

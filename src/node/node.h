@@ -9,7 +9,7 @@
 //                                                     write and one sync for all groups (Storage)
 //            apply_committed() of each dirty group    apply and respond (no peer waits for this)
 //   flushed(): on_persisted() of each flushed group   acknowledgements go out, commits advance
-//   tick(), beat()                                    timeouts (Ticker); heartbeats (Peers)
+//   tick(), send_heartbeats()                         timeouts (Ticker); heartbeats (Peers)
 //
 // Invariants:
 //   1. messages that depend on durability leave only after the flush that covers them (FlushQueue).
@@ -180,7 +180,7 @@ class Node final : public state::Proposer,
   void complete_flush(bool has_groups);
   void acknowledge_flush();
   void tick();
-  void beat();
+  void send_heartbeats();
   void check_clock_skew();
   [[nodiscard]] NodeReport::TimestampSkew judge_timestamps() const;
   [[nodiscard]] bool is_skewed_with(NodeReport::TimestampSkew own) const;

@@ -286,7 +286,7 @@ TEST(levels, no_command_has_a_format_level_above_that_of_the_release) {
   }
 }
 
-// Applies the Run to an empty group, and returns why the replica halts.
+// Applies the batch to an empty group, and returns why the replica halts.
 std::string halt_at(const kv::Command& command) {
   std::string body;
   kv::encode(command, body);

@@ -440,8 +440,8 @@ void UnackedPops::release_due() {
   }
 }
 
-// Sends a Release command, which makes the pops final or, if `puts_back` is true, puts their
-// elements back. If the command does not arrive in time, the group puts the elements back
+// Sends an AcknowledgePops command, which makes the pops final or, if `puts_back` is true, puts
+// their elements back. If the command does not arrive in time, the group puts the elements back
 // after a timeout. An element may then be delivered twice, but is never lost.
 void UnackedPops::send_release(GroupId group, const std::vector<std::string>& pop_ids,
                                bool puts_back) {

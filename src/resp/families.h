@@ -1,7 +1,7 @@
 // SPDX-License-Identifier: Apache-2.0
 // Lists the Redis commands that have a handler in this folder. A CommandSpec is an entry of the
-// command table. A family is the set of Rows for one topic, and is defined in one source file. A
-// handler is declared here only if it is in a different file than its CommandSpec.
+// command table. A family is the set of commands for one topic, and is defined in one source file.
+// A handler is declared here only if it is in a different file than its CommandSpec.
 #pragma once
 
 #include <span>

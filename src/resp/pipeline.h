@@ -64,7 +64,7 @@ struct Batch {
   state::ReadMode mode = {};
   // A batch that is sent as a read may turn out to need a write, as when a BLPOP finds an element.
   // Normally the batch is then sent again as a write. If this flag is set, it is not resent, and
-  // `done` gets a result with End::kWrites.
+  // `done` gets a result with Outcome::kWrites.
   bool is_probe = false;
 };
 

@@ -8,7 +8,7 @@
 //               recheck(), at most once a second
 //   kCurrent  ------------------------------------>  kChecking      commands wait in this state
 //             <------------------------------------
-//                      the Gate has answered
+//                      the Authenticator has answered
 //
 // The keyspace's id is looked up by name again once a second, because dropping and recreating a
 // keyspace changes its id.
@@ -61,7 +61,8 @@ class ClientScope {
   [[nodiscard]] bool has_grant() const;
   // True if the user administers the cluster, or access control is off.
   [[nodiscard]] bool administers() const { return caller_ == nullptr || caller_->administers(); }
-  // Returns the error reply if the node cannot confirm the user's rights (Gate::may_trust()), or
+  // Returns the error reply if the node cannot confirm the user's rights
+  // (Authenticator::may_trust()), or
   // "".
   [[nodiscard]] std::string trust_error() const;
   // Adds a line to the audit log.

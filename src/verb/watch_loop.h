@@ -137,7 +137,7 @@ class WatchLoop final : public Polled, private AppliedListener {
   [[nodiscard]] bool empty() const { return watches_.empty(); }
 
  private:
-  // Identifies a watch and one of the groups that it watches. When a watch ends, its Places are
+  // Identifies a watch and one of the groups that it watches. When a watch ends, its keys are
   // removed lazily: the WatchLoop drops each one when it next comes across it.
   struct WatchGroupKey {
     std::weak_ptr<Watch> watch;

@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Rolling restarts with SIGTERM, while clients continue."""
 import http.client
-import re
 import shutil
 import signal
 import subprocess

@@ -59,7 +59,7 @@ def count_unequal(node):
     client = node.client(30)
     metrics = client.get("/metrics").body.decode()
     client.close()
-    names = "checksum_mismatches|states_unequal"  # 0.1.0 exports the second
+    names = "checksum_mismatches|states_unequal"  # earlier builds export the second
     return int(re.search(rf"\nquorate_node_(?:{names})_total (\d+)", metrics)[1])
 
 

@@ -29,6 +29,10 @@ RETIRED = {
     "edge|edges": "frontend, connector",
     "most": "max",
     "anew": "again, reset",
+    "course": "state, status",
+    "beaten": "heartbeat",
+    "hopeless": "fatal",
+    "weather": "environment error",
 }
 INSTEAD = {word: terms for words, terms in RETIRED.items() for word in words.split("|")}
 # Standard phrases that contain a retired word, and are allowed.

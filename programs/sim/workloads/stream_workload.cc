@@ -121,7 +121,7 @@ void StreamWorkload::begin(Worker& worker) {
                   .lease = Duration::millis(prng_.between(500, 1'500))};
   later(worker, pause(), [this, &worker] {
     request_jobs(worker);
-    beat(worker);
+    send_heartbeat(worker);
   });
   later(worker, Duration::millis(prng_.between(1'000, 8'000)),
         [this, &worker] { disturb(worker); });
@@ -207,8 +207,8 @@ void StreamWorkload::on_taken(Worker& worker, const stream::LeasedJobs& taken) {
   }
 }
 
-void StreamWorkload::beat(Worker& worker) {
-  later(worker, worker.lease / 5, [this, &worker] { beat(worker); });
+void StreamWorkload::send_heartbeat(Worker& worker) {
+  later(worker, worker.lease / 5, [this, &worker] { send_heartbeat(worker); });
   NodeId node;
   StreamFrontend* const via = any_frontend<StreamFrontend>(node);
   if (via == nullptr) {
@@ -250,7 +250,7 @@ void StreamWorkload::on_heartbeat(Worker& worker, const HeartbeatTimes& beat,
     const Instant since = known == worker.missing.end() ? world_.now() : known->second;
     missing[job.token] = since;
     // The cluster has assigned this job to the worker, but the worker has not received it. The
-    // response to the worker's Take request may still be in flight, so return the job to the
+    // response to the worker's LeaseJobs request may still be in flight, so return the job to the
     // cluster only after that request has timed out.
     if (world_.now() - since > kJobTimeout * 3) {
       return_job(worker, job.name, job.token);

@@ -97,7 +97,7 @@ class StreamWorkload final : public Workload {
   void disturb(Worker& worker);
   void request_jobs(Worker& worker);
   void on_taken(Worker& worker, const service::stream::LeasedJobs& taken);
-  void beat(Worker& worker);
+  void send_heartbeat(Worker& worker);
   void on_heartbeat(Worker& worker, const HeartbeatTimes& beat,
                     const Result<service::stream::HeartbeatResult>& heartbeat_result);
   void work(Worker& worker, Token token);

@@ -110,7 +110,7 @@ void TaskWorkload::request_tasks(Worker& worker) {
   }
   ++worker.takes;
   const bool is_next = worker.is_pushed && !prng_.bernoulli(1, 4);
-  worker.is_pushed = is_next;  // after a Take, its response says whether push mode is on
+  worker.is_pushed = is_next;  // after a LeaseTasks, its response says whether push mode is on
   const auto heard = std::make_shared<bool>(false);
   const auto on_answer = [this, &worker, heard, life = worker.life, number = worker.takes](
                              const Result<task::LeaseResult>& taken,
@@ -121,10 +121,11 @@ void TaskWorkload::request_tasks(Worker& worker) {
     }
     if (taken.ok()) {
       worker.last = taken->last;
-      // In push mode, the cluster assigns tasks by itself and the worker fetches them with Next,
-      // using `last` as a cursor. A response may have no cursor, for example after a timeout. The
-      // worker then goes back to asking with Take. That request lists the attempts that the worker
-      // holds, so that the cluster can detect assignments that never arrived.
+      // In push mode, the cluster assigns tasks by itself and the worker fetches them with
+      // FetchLeases, using `last` as a cursor. A response may have no cursor, for example after a
+      // timeout. The worker then goes back to asking with LeaseTasks. That request lists the
+      // attempts that the worker holds, so that the cluster can detect assignments that never
+      // arrived.
       worker.is_pushed = !taken->last.none();
       on_taken(worker, *taken, origin.index);
     } else if (taken.status().code() == Code::kNotFound) {
@@ -290,7 +291,7 @@ void TaskWorkload::stop_process(Worker& worker, const Attempt& attempt) {
 }
 
 // Notifies the cluster that a cancelled attempt has stopped. No retry is needed: each request for
-// tasks (Take) lists the worker's attempts, and a missing attempt counts as stopped too.
+// tasks (LeaseTasks) lists the worker's attempts, and a missing attempt counts as stopped too.
 void TaskWorkload::confirm_stop(const Worker& worker, const Attempt& attempt) {
   NodeId node;
   if (TaskFrontend* const via = any_frontend<TaskFrontend>(node)) {

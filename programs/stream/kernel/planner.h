@@ -235,7 +235,7 @@ class Planner {
   void feed_subquery(duckdb::unique_ptr<duckdb::LogicalOperator>& clause,
                      const duckdb::LogicalComparisonJoin& join, bool may_repeat);
 
-  // ---- Operators that process rows in micro-batches (operators/mini_batch.h)
+  // ---- Operators that process rows in micro-batches (operators/mini_batch.h) --------------------
 
   NodeOutput update(duckdb::LogicalOperator& clause);
   NodeOutput upsert(const Table& table, NodeOutput rows);

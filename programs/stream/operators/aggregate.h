@@ -65,7 +65,7 @@ class AggregateOperator final : public Operator {
   // is the progress of such a window. Rows that arrive meanwhile are not part of it.
   struct ClosingWindow {
     Time begin = 0;
-    size_t part = 0;  // the next of the Groups::kParts hash partitions to merge
+    size_t part = 0;  // the next of the GroupStates::kParts hash partitions to merge
     size_t step = kernel::GroupStates::kParts;
     int64_t largest = std::numeric_limits<int64_t>::min();
     kernel::Rows results;

@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 // CacheProtocol: this node's part in the cache protocol (docs/internals/cache.md). It drives two
-// state machines that do no I/O, the Holder and the Home. The Holder stores the responses that this
-// node has cached ("lines"). The Home tracks, for the groups that this node leads, which other
-// nodes have cached what.
+// state machines that do no I/O, the CacheHolder and the CacheHome. The CacheHolder stores the
+// responses that this node has cached ("lines"). The CacheHome tracks, for the groups that this
+// node leads, which other nodes have cached what.
 //
 //   read() --> Holder --hit--> done
 //                |
@@ -10,7 +10,7 @@
 //                                                              |
 //   done <-- Holder <------------- Fill header + response <----+
 //
-// A group's leader asks its Home to invalidate cached copies before it proposes a write
+// A group's leader asks its CacheHome to invalidate cached copies before it proposes a write
 // (cache_gate.h). The cache can also hold values that are not replicated ("unlogged"). These exist
 // only in the memory of their group's leader (home_calls.h).
 #pragma once
@@ -78,7 +78,7 @@ class CacheProtocol final : public coherence::CacheFront {
   }
   // Records that the node `reader` will cache a response, and returns how long it may keep the
   // response. REQUIRES: the response was read from committed state, this node leads the group under
-  // a valid lease, and the group's writes invalidate cached copies (Home::watches()).
+  // a valid lease, and the group's writes invalidate cached copies (CacheHome::watches()).
   [[nodiscard]] coherence::FillHeader fill(GroupId group, const coherence::Cacheable& answer,
                                            NodeId reader);
   // Wraps `done` for a read that is forwarded to another leader. The wrapper marks the response as

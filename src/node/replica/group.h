@@ -5,7 +5,7 @@
 //
 //   commands --> Writes ---\                 /--> messages (PeerOutboxes)
 //   messages ---------------+--> GroupLog --+---> entries (WAL) --> on_persisted() --> messages
-//   time ------> ExpiryDriver ---/                 \--> commit --> GroupState --> answers, Queries
+//   time --> ExpiryDriver -/                 \--> commit --> GroupState --> answers, Queries
 //
 // Everything runs on the node's event loop. Inputs only mark the group as dirty; work() then runs
 // once per iteration of the loop (a "turn") and does all pending work. A callback may re-enter with

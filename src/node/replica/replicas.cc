@@ -800,8 +800,7 @@ Status ReplicaLoader::load_group(const wal::RecoveredGroup& log,
   raft::RestoredState restored;
   restored.hard_state = hard_state_of(log.state);
   restored.tail_suspect =
-      log.tail_suspect || std::binary_search(storage_.identity().suspects.begin(),
-                                             storage_.identity().suspects.end(), log.group);
+      log.tail_suspect || std::ranges::binary_search(storage_.identity().suspects, log.group);
   restored.last = log.last;
   if (snapshot != nullptr && snapshot->index >= log.compacted) {
     Result<raft::SnapshotMeta> meta = meta_of(*snapshot);

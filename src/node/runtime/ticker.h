@@ -3,7 +3,7 @@
 //
 // A group is "quiet" if it is idle and sends no heartbeats. Quiet groups are not in the list, so
 // thousands of them cost nothing. Every other group says when it needs its next tick. If all groups
-// are quiet, the timer fires only for the heartbeats between nodes (the "beat").
+// are quiet, the timer fires only for the heartbeats between nodes.
 #pragma once
 
 #include <cstdint>

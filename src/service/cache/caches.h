@@ -3,7 +3,7 @@
 // converts the cache requests (verbs.h) to commands and queries on keys:
 //
 //   get, get_many --> kv::Api --> CachingProposer --> this node's memory, or the leader of the
-//   key's group the others    --> kv::Api -------------> the log of the key's group
+//   group the others    --> kv::Api ----------------------> the log of the key's group
 //
 // A region is a named cache. Three kinds of region do not write their values to the log at once,
 // and are served by HomeRegions instead: regions without a backing store, regions backed by a Redis

@@ -3,12 +3,11 @@
 // cache, and everything else to the cluster. An API that sends its requests through a
 // CachingProposer needs no caching code of its own:
 //
-//   kv::Api --Get--> CachingProposer --> coherence::CacheFront      from memory, or the group's
-//   leader
-//           --rest-> CachingProposer --> Proposer              unchanged
+//   kv::Api --Get--> CachingProposer --> coherence::CacheFront   from memory, or the group's leader
+//           --rest-> CachingProposer --> Proposer                unchanged
 //
-// A GetMany becomes one read per key. Everything runs on one loop. The Proposer and the Front must
-// outlive the CachingProposer.
+// A GetMany becomes one read per key. Everything runs on one loop. The Proposer and the CacheFront
+// must outlive the CachingProposer.
 #pragma once
 
 #include <cstddef>

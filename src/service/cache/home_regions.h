@@ -8,10 +8,10 @@
 //
 //   no store        write to the home
 //   write-through   claim the key at the home, write to the store, then write to the home
-//   write-back      write to the home, which saves the value to the store later
-//   (write_back_flusher.h)
+//   write-back      write to the home, which saves the value later (write_back_flusher.h)
 //
-// Everything runs on one loop. The kv::Api, the Front and the backings must outlive this object.
+// Everything runs on one loop. The kv::Api, the CacheFront and the backings must outlive this
+// object.
 #pragma once
 
 #include <array>

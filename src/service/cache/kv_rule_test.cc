@@ -114,7 +114,7 @@ TEST(kv_invalidation, a_get_is_cached_until_its_key_expires) {
   EXPECT_EQ(left(kv::Scan{}), -1);
 }
 
-// A cluster of one group, whose Front records the requests that pass through it.
+// A cluster of one group, whose CacheFront records the requests that pass through it.
 class Cluster final : public Proposer, public coherence::CacheFront {
  public:
   void propose(const state::Command& command, Done done) override {

@@ -10,12 +10,10 @@
 // due at the same time share one search:
 //
 //   ask      query all groups for the waits of the blocking owners; repeat until no new owner
-//            appears                                                                (first
-//            DeadlockGraph)
+//            appears                                                                (first graph)
 //   decide   compute the owners that can never continue; if there are none, stop
 //   confirm  query all groups again for the stuck owners; keep only the waits that have not
-//            changed                                                                (second
-//            DeadlockGraph)
+//            changed                                                                (second graph)
 //   resolve  abort the youngest wait of each cycle, if it still has the same ticket
 //
 // There are no false positives. A wait that is read twice with the same ticket existed for the

@@ -49,8 +49,8 @@ class TableKey {
   }
 
   [[nodiscard]] std::string_view view() const { return {bytes_ + 1, size_ - 1}; }
-  // Returns the name of the owner's timer in the timer queue (Due). The name is this key, prefixed
-  // with the byte `kind`, which tells a lease expiry from a wait deadline.
+  // Returns the name of the owner's timer in the timer queue (DeadlineQueue). The name is this key,
+  // prefixed with the byte `kind`, which tells a lease expiry from a wait deadline.
   [[nodiscard]] std::string_view due_item(char kind) {
     bytes_[0] = kind;
     return {bytes_, size_};

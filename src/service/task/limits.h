@@ -42,13 +42,13 @@ inline constexpr size_t kTaskWorkersMax = 10'000;
 // snapshot. At the limit, the group rejects new tasks and new shared data of runs. It still accepts
 // task results, but drops their message, output and return value.
 inline constexpr uint64_t kTaskBytesMax = uint64_t{4} * 1024 * 1024 * 1024;
-// A worker can have tasks pushed to it instead of polling (Take::push). This is the maximum number
-// of task batches that one command pushes. Later commands assign the remaining tasks.
+// A worker can have tasks pushed to it instead of polling (LeaseTasks::push). This is the maximum
+// number of task batches that one command pushes. Later commands assign the remaining tasks.
 inline constexpr uint64_t kTaskPushMax = 1'000;
 // The maximum number of tasks that one worker may hold at a time.
 inline constexpr size_t kTaskHeldMax = 4'096;
-// The maximum number of distinct resource requirements (Shape) among the unfinished tasks of a
-// pool. Each scheduling decision checks all of them.
+// The maximum number of distinct resource requirements (RequirementClass) among the unfinished
+// tasks of a pool. Each scheduling decision checks all of them.
 inline constexpr size_t kTaskShapesMax = 1'024;
 // The maximum number of tests whose durations a group stores in order to start the longest first.
 // When the limit is exceeded, a test that has not run recently is evicted (approximate LRU).
@@ -65,8 +65,9 @@ inline constexpr size_t kTaskFollowersMax = 20'000;
 // Cancelling, erasing or requeuing many tasks is spread over several commands, to avoid blocking
 // the event loop. This is the maximum number of tasks that each command processes.
 inline constexpr uint64_t kTaskStepMax = 1'000;
-// The maximum number of times that one command checks task requirements (a Shape) against a worker.
-// At the limit the command stops assigning tasks, and the worker gets more with its next Take.
+// The maximum number of times that one command checks task requirements (a RequirementClass)
+// against a worker. At the limit the command stops assigning tasks, and the worker gets more with
+// its next LeaseTasks.
 inline constexpr uint64_t kTaskShapesSeenMax = 20'000;
 // The same for the steps of the scheduler's searches, which grow with the number of runs that a
 // worker cannot serve. The limit is worth a few tenths of a second.

@@ -5,10 +5,12 @@
 // command, timer and restored record to the right one. A component uses only those in lower rows:
 //
 //   Dispatcher       the commands of workers, and scheduling (choice.h)
-//   RunLifecycle             the commands on runs; long ones, such as cancelling, proceed in steps
-//   TaskLifecycle            the life cycle of one task
-//   SchedulerIndex    SuiteHistory   pools, runs and workers in memory; the durations of tests
-//   Table   DeadlineQueue      the records, and their timers
+//   RunLifecycle     the commands on runs; long ones, such as cancelling, proceed in steps
+//   TaskLifecycle    the life cycle of one task
+//   SchedulerIndex   pools, runs and workers in memory
+//   SuiteHistory     the durations of tests
+//   Table            the records
+//   DeadlineQueue    their timers
 //
 // Invariants:
 //   1. A rejected command changes nothing.
