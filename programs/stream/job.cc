@@ -20,6 +20,7 @@
 #include "programs/stream/hints.h"
 #include "programs/stream/kafka/sink.h"
 #include "programs/stream/kafka/source.h"
+#include "programs/stream/plan_windows.h"
 #include "programs/stream/table_place.h"
 #include "programs/stream/updates.h"
 
@@ -35,59 +36,6 @@ using Kind = kernel::Statement::Kind;
 // The job closes a large window in steps, so that it can read input in between. After each step, it
 // reads input for this many times as long as the step took.
 constexpr int kRestPerCatchUp = 4;
-
-constexpr const char* kAtTheEnd = "when the input ends";
-
-// Describes when a plan node emits rows, for example "when the input ends". Returns "" if the node
-// does not wait.
-std::string waits_for(const kernel::Node& node) {
-  const bool gathers =
-      node.kind == kernel::Node::Kind::kAggregate || node.kind == kernel::Node::Kind::kQuery;
-  if (!gathers || node.inputs.empty()) {
-    return {};
-  }
-  const kernel::Window& window = node.windows.front();
-  if (window.is_whole) {
-    return "when a session has ended";
-  }
-  return window.is_timed() ? "when a window closes" : kAtTheEnd;
-}
-
-bool waits_for_end(const kernel::Node& node) { return waits_for(node) == kAtTheEnd; }
-
-// Returns this node or an upstream node for which `is_wanted` is true, or null.
-const kernel::Node* find_upstream(const kernel::Plan& plan, const kernel::Node& node,
-                                  const std::function<bool(const kernel::Node&)>& is_wanted) {
-  const kernel::Node* found = is_wanted(node) ? &node : nullptr;
-  for (size_t i = 0; found == nullptr && i < node.inputs.size(); ++i) {
-    found = find_upstream(plan, plan.nodes[node.inputs[i]], is_wanted);
-  }
-  return found;
-}
-
-// Returns the time windows of a plan, so that the reader of an input table (SourceFeed) knows at
-// which times a window may close.
-//
-// A node that reads the output of a sliding window aggregation is a special case. It declares a
-// tumbling window (slide == size), but closes a window after every slide of the aggregation. So the
-// aggregation's window is returned for that node.
-std::vector<kernel::Window> timed_windows(const kernel::Plan& plan) {
-  std::vector<kernel::Window> windows;
-  for (const kernel::Node& node : plan.nodes) {
-    for (size_t i = 0; !waits_for(node).empty() && i < node.inputs.size(); ++i) {
-      const kernel::Window& window = node.windows[i];
-      const auto slides = [&window](const kernel::Node& one) {
-        return !one.windows.empty() && one.windows[0].size == window.size &&
-               one.windows[0].slide > 0 && one.windows[0].slide < window.size;
-      };
-      if (window.is_timed()) {
-        const kernel::Node* const panes = find_upstream(plan, plan.nodes[node.inputs[i]], slides);
-        windows.push_back(panes && window.slide == window.size ? panes->windows[0] : window);
-      }
-    }
-  }
-  return windows;
-}
 
 bool reads(const kernel::Statement& query, const std::string& table) {
   return query.kind == Kind::kQuery &&

@@ -131,6 +131,10 @@ void configure_session(const RedisBatch& run, redis::Session& session) {
   session.may_block = run.kind == RedisBatch::Kind::kBlocking;
 }
 
+bool may_commit(BatchResult::Outcome outcome) {
+  return outcome == BatchResult::Outcome::kDone || outcome == BatchResult::Outcome::kBlocked;
+}
+
 }  // namespace
 
 ExecutionMode RedisExecutor::effort_of(std::string_view command) {
@@ -236,8 +240,7 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
   Result<BatchResult> ran = perform(command, session);
   keys_.add_steps(session.steps);
   Status refusal = ran.status();
-  if (ran.ok() &&
-      (ran->end == BatchResult::Outcome::kDone || ran->end == BatchResult::Outcome::kBlocked)) {
+  if (ran.ok() && may_commit(ran->end)) {
     if (is_atomic) {
       refusal = store.commit();
     } else {
@@ -255,11 +258,11 @@ Answer RedisExecutor::run(const RedisBatch& command, const ApplyContext& context
   if (!refusal.ok()) {
     return refusal.saying(refusal.message() + "; the transaction was undone");
   }
-  return is_speculative && interpreter_ == nullptr
-             ? Status(Code::kInvalidArgument, "this node cannot run scripts")
-             : Status(
-                   Code::kTooLarge,
-                   "the transaction was stopped, took too long or changed too much; it was undone");
+  if (is_speculative && interpreter_ == nullptr) {
+    return Status(Code::kInvalidArgument, "this node cannot run scripts");
+  }
+  return Status(Code::kTooLarge,
+                "the transaction was stopped, took too long or changed too much; it was undone");
 }
 
 bool RedisExecutor::is_entry_full() const {
