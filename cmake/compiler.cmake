@@ -9,7 +9,7 @@ if(NOT CMAKE_BUILD_TYPE)
 endif()
 
 set(QUORATE_SANITIZE "" CACHE STRING "address, thread, or fuzzer (which needs Clang)")
-option(QUORATE_JOIN "compile the sources of a folder as one" ON)
+option(QUORATE_JOIN "compile the sources of a layer as one" ON)
 # A release compiles code at one of three levels (docs/decisions/checks.md):
 #   hot   consensus, storage, protocols and keys: fully optimized
 #   warm  the other services, which are a small part of the work for their requests

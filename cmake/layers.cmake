@@ -1,11 +1,11 @@
 # Reads the layer table of ARCHITECTURE.md, which is the only list of folders and dependencies.
 # tools/tidy compares each #include with the same table.
 #
-# A layer is a folder that a row names, together with its subfolders that no row names. This file
-# sets:
-#   QUORATE_FOLDERS                  all folders with C++ files, in the order of their rows
-#   path_of_FOLDER                   its directory: "node" is src/node, "bench" is bench
-#   layer_of_FOLDER                  the layer that it belongs to
+# A layer is a folder that a row names, together with its subfolders that have no row or one of the
+# kind `part`. This file sets:
+#   QUORATE_LAYERS                   all layers with C++ files, in the order of their rows
+#   path_of_LAYER                    its directory: "node" is src/node, "bench" is bench
+#   paths_of_LAYER                   that directory and the directories of its subfolders
 #   row_of_LAYER                     the number of its row
 #   {includes,tests,libraries,kind}_of_row_N   the cells of a row, as lists
 set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ARCHITECTURE.md)
@@ -22,9 +22,11 @@ foreach(row IN LISTS rows)
     list(POP_FRONT cells cell)
     string(REPLACE "," ";" ${column}_of_row_${last_row} "${cell}")
   endforeach()
-  foreach(name IN LISTS folders_of_row_${last_row})
-    set("row_named_${name}" ${last_row})
-  endforeach()
+  if(NOT part IN_LIST kind_of_row_${last_row})
+    foreach(name IN LISTS folders_of_row_${last_row})
+      set("row_named_${name}" ${last_row})
+    endforeach()
+  endif()
 endforeach()
 
 # Sets `out` to the folder, or to its nearest parent, that has a row.
@@ -51,21 +53,19 @@ file(GLOB_RECURSE QUORATE_FILES CONFIGURE_DEPENDS RELATIVE ${CMAKE_SOURCE_DIR}
      clients/include/*.h)
 list(TRANSFORM QUORATE_FILES REPLACE "/[^/]+$" "" OUTPUT_VARIABLE paths)
 list(REMOVE_DUPLICATES paths)
-set(QUORATE_FOLDERS "")
 set(QUORATE_LAYERS "")
 foreach(path IN LISTS paths)
   string(REGEX REPLACE "^src/" "" folder ${path})
-  set(path_of_${folder} ${path})
   quorate_find_layer(layer ${folder})
-  set(layer_of_${folder} ${layer})
-  list(APPEND QUORATE_LAYERS ${layer})
-  list(APPEND QUORATE_FOLDERS "${row_of_${layer}}:${folder}")
+  string(REGEX MATCH "^(src/)?${layer}" path_of_${layer} ${path})
+  list(APPEND paths_of_${layer} ${path})
+  list(APPEND QUORATE_LAYERS "${row_of_${layer}}:${layer}")
 endforeach()
 list(REMOVE_DUPLICATES QUORATE_LAYERS)
-list(SORT QUORATE_FOLDERS COMPARE NATURAL)
-list(TRANSFORM QUORATE_FOLDERS REPLACE "^[0-9]+:" "")
+list(SORT QUORATE_LAYERS COMPARE NATURAL)
+list(TRANSFORM QUORATE_LAYERS REPLACE "^[0-9]+:" "")
 
-# Sets `folders` and `libraries` to the transitive dependencies of a layer, which its programs must
+# Sets `layers` and `libraries` to the transitive dependencies of a layer, which its programs must
 # link. Further arguments name more layers.
 function(quorate_needs layer)
   set(found "")
@@ -89,12 +89,12 @@ function(quorate_needs layer)
       list(APPEND libraries ${libraries_of_row_${row_of_${each}}})
     endforeach()
   endwhile()
-  set(folders "")
-  foreach(folder IN LISTS QUORATE_FOLDERS)
-    if(layer_of_${folder} IN_LIST found)
-      list(APPEND folders ${folder})
+  set(layers "")
+  foreach(each IN LISTS QUORATE_LAYERS)
+    if(each IN_LIST found)
+      list(APPEND layers ${each})
     endif()
   endforeach()
   list(REMOVE_DUPLICATES libraries)
-  return(PROPAGATE folders libraries)
+  return(PROPAGATE layers libraries)
 endfunction()

@@ -104,7 +104,7 @@ Status failed(const std::string& path) {
   return Status(Code::kUnavailable, path + ": " + std::strerror(errno));
 }
 
-Status write_all(int descriptor, const std::string& path, std::string_view bytes) {
+Status write_to_file(int descriptor, const std::string& path, std::string_view bytes) {
   while (!bytes.empty()) {
     const ssize_t done = ::write(descriptor, bytes.data(), bytes.size());
     if (done < 0 && errno != EINTR) {
@@ -124,9 +124,9 @@ std::string sum_of(std::string_view bytes) {
 // Writes `begin` followed by `rest`, then syncs and closes the descriptor.
 Status write_and_close(int descriptor, const std::string& path, std::string_view begin,
                        std::string_view rest) {
-  Status status = write_all(descriptor, path, begin);
+  Status status = write_to_file(descriptor, path, begin);
   if (status.ok()) {
-    status = write_all(descriptor, path, rest);
+    status = write_to_file(descriptor, path, rest);
   }
   if (status.ok() && ::fsync(descriptor) != 0) {
     status = failed(path);

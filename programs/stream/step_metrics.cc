@@ -21,7 +21,7 @@ bool begins_step(const kernel::Node& node) {
   }
 }
 
-std::string name_of(const kernel::Node& node) {
+std::string step_name_of(const kernel::Node& node) {
   return shortened(node.text.substr(0, node.text.find('\n')));
 }
 
@@ -69,7 +69,7 @@ void StepMetrics::add(const kernel::Plan& plan, const std::string& target, const
     } else if (node.kind == kernel::Node::Kind::kSource && source != sources_.end()) {
       query.steps.push_back(source->second);
     } else {
-      query.steps.push_back(add_step(name.empty() ? name_of(node) : name, std::move(inputs)));
+      query.steps.push_back(add_step(name.empty() ? step_name_of(node) : name, std::move(inputs)));
       steps_.back().is_named = !name.empty();
     }
     if (node.kind == kernel::Node::Kind::kSource) {

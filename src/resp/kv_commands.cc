@@ -447,7 +447,7 @@ constexpr uint64_t kKvPageBytesMax = limits::kScanBytesMax / 2;
 
 // Returns the reply size to reserve for a scan. A page with values may have megabytes, so this
 // reserves enough that only a few such scans can be in flight on one connection.
-size_t bytes_of(const KvArguments& words) {
+size_t expected_reply_bytes(const KvArguments& words) {
   if (words.is_bare) {
     return Client::kUnknownBytes;
   }
@@ -463,7 +463,7 @@ AcceptResult scan(Client& client, Arguments arguments) {
   if (!error.empty() || (has_range && words.prefix.has_value())) {
     return client.refuse(error.empty() ? kSyntaxError : std::string_view(error));
   }
-  const std::optional<ReplyTicket> ticket = client.begin_read(bytes_of(words));
+  const std::optional<ReplyTicket> ticket = client.begin_read(expected_reply_bytes(words));
   if (!ticket.has_value()) {
     return AcceptResult::kLater;
   }
@@ -506,7 +506,7 @@ AcceptResult find(Client& client, Arguments arguments) {
   if (!bounds.ok()) {
     return client.refuse("ERR " + bounds.status().message());
   }
-  const std::optional<ReplyTicket> ticket = client.begin_read(bytes_of(words));
+  const std::optional<ReplyTicket> ticket = client.begin_read(expected_reply_bytes(words));
   if (!ticket.has_value()) {
     return AcceptResult::kLater;
   }

@@ -72,7 +72,7 @@ namespace {
 
 // A group may have no leader for this long before the node becomes unready. That is enough for
 // several elections, so a normal failover is not reported as an outage.
-constexpr Duration kLeaderlessGrace = Duration::seconds(2);
+constexpr Duration kLeaderlessReadyGrace = Duration::seconds(2);
 // The node becomes unready if one command blocks its group for this long, because the other
 // requests for that group then time out.
 constexpr Duration kBlockedMax = Duration::seconds(10);
@@ -100,7 +100,7 @@ std::string request_timeout_reason(const node::Node& node, Instant now) {
          " has timed out; look for long commands and missing nodes";
 }
 
-std::string name_of(raft::Role role) {
+std::string role_name(raft::Role role) {
   switch (role) {
     case raft::Role::kFollower: return "follower";
     case raft::Role::kPreCandidate: return "pre-candidate";
@@ -135,7 +135,7 @@ void add_replica(const node::Group& group, NodeId self, http::GroupStatus& statu
     status.voters = view.config.voters;
     status.learners = view.config.learners;
   }
-  status.role = name_of(view.role);
+  status.role = role_name(view.role);
   if (names_self(view.config.learners)) {
     status.role = "learner";
   }
@@ -619,7 +619,7 @@ bool NodeAdmin::serves(std::string& why) {
   // The node should stay ready meanwhile. So a missing leader counts only after a grace period, or
   // if the replica has never known a leader.
   const Instant now = deps_.clock.now();
-  const Duration grace = kLeaderlessGrace + deps_.node.round_trip() * 8;
+  const Duration grace = kLeaderlessReadyGrace + deps_.node.round_trip() * 8;
   for (const auto& [id, since] : deps_.node.replicas().leaderless()) {
     if ((since == Instant() || now - since > grace) && is_member(*known, id)) {
       why = "group " + std::to_string(id.value()) + " has no leader";

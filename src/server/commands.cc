@@ -59,7 +59,7 @@ bool is_chain(const std::string& text) {
          text.find_first_not_of("0123456789abcdef") == std::string::npos;
 }
 
-Status add(const std::string& path, AuditCheck& check) {
+Status check_audit_file(const std::string& path, AuditCheck& check) {
   std::error_code error;
   const bool is_directory = std::filesystem::is_directory(path, error);
   const std::vector<std::string> files =
@@ -107,7 +107,7 @@ int audit_main(const Words& words) {
   }
   AuditCheck check(known);
   for (const std::string& path : arguments->words) {
-    if (const Status status = add(path, check); !status.ok()) {
+    if (const Status status = check_audit_file(path, check); !status.ok()) {
       return failed(status);
     }
   }

@@ -12,7 +12,7 @@
 namespace quorate::server {
 namespace {
 
-using Values = std::vector<std::string>;
+using SettingValues = std::vector<std::string>;
 
 Status wrong(std::string expected) { return Status(Code::kInvalidArgument, std::move(expected)); }
 
@@ -50,7 +50,7 @@ Result<uint64_t> read_scaled(std::string_view text, std::span<const UnitSuffix> 
 }
 
 template <Duration Config::*field>
-Status duration(Config& config, const Values& values) {
+Status duration(Config& config, const SettingValues& values) {
   static constexpr UnitSuffix kSuffixes[] = {
       {"us", 1}, {"ms", 1'000}, {"s", 1'000'000}, {"m", 60'000'000}, {"h", 3'600'000'000}};
   const Result<uint64_t> micros =
@@ -61,7 +61,7 @@ Status duration(Config& config, const Values& values) {
 }
 
 template <uint64_t Config::*field, uint64_t max>
-Status size(Config& config, const Values& values) {
+Status size(Config& config, const SettingValues& values) {
   const Result<uint64_t> bytes = parse_size(values[0]);
   RETURN_IF_ERROR(bytes);
   constexpr uint64_t kMebibyte = uint64_t{1} << 20;
@@ -72,7 +72,7 @@ Status size(Config& config, const Values& values) {
   return Status::success();
 }
 
-Status set_state_memory(Config& config, const Values& values) {
+Status set_state_memory(Config& config, const SettingValues& values) {
   if (values[0] == "auto") {
     config.state_memory_max = 0;
     return Status::success();
@@ -81,7 +81,7 @@ Status set_state_memory(Config& config, const Values& values) {
 }
 
 template <auto field, uint64_t min, uint64_t max>
-Status count(Config& config, const Values& values) {
+Status count(Config& config, const SettingValues& values) {
   const Result<uint64_t> value = read_count(values[0], min, max);
   RETURN_IF_ERROR(value);
   config.*field = static_cast<std::remove_reference_t<decltype(config.*field)>>(*value);
@@ -89,19 +89,19 @@ Status count(Config& config, const Values& values) {
 }
 
 template <std::string Config::*field>
-Status text(Config& config, const Values& values) {
+Status text(Config& config, const SettingValues& values) {
   config.*field = values[0];
   return Status::success();
 }
 
 template <std::vector<std::string> Config::*field>
-Status texts(Config& config, const Values& values) {
+Status texts(Config& config, const SettingValues& values) {
   config.*field = values;
   return Status::success();
 }
 
 template <bool Config::*field>
-Status flag(Config& config, const Values& values) {
+Status flag(Config& config, const SettingValues& values) {
   if (values[0] != "true" && values[0] != "false") {
     return wrong("must be true or false");
   }
@@ -110,7 +110,7 @@ Status flag(Config& config, const Values& values) {
 }
 
 template <Address Config::*field>
-Status address(Config& config, const Values& values) {
+Status address(Config& config, const SettingValues& values) {
   const Result<Address> parsed = parse_address(values[0]);
   RETURN_IF_ERROR(parsed);
   config.*field = *parsed;
@@ -118,7 +118,7 @@ Status address(Config& config, const Values& values) {
 }
 
 template <std::optional<Address> Config::*field>
-Status optional_address(Config& config, const Values& values) {
+Status optional_address(Config& config, const SettingValues& values) {
   config.*field = std::nullopt;
   if (!values[0].empty()) {
     const Result<Address> parsed = parse_address(values[0]);
@@ -142,7 +142,7 @@ Status one_of(const std::string& value, std::initializer_list<std::string_view> 
 // Parses a setting that is a name, such as `zone` or `host`. Only a few special characters are
 // allowed, because names appear in tables, metric labels and comma-separated lists.
 template <std::string Config::*field>
-Status name(Config& config, const Values& values) {
+Status name(Config& config, const SettingValues& values) {
   const bool is_plain = std::ranges::all_of(values[0], [](unsigned char c) {
     return std::isalnum(c) != 0 || c == '-' || c == '_' || c == '.';
   });
@@ -158,7 +158,7 @@ Status name(Config& config, const Values& values) {
 
 // The names must not contain spaces or commas, because those separate the fields of Sentinel
 // messages.
-Status set_sentinel_names(Config& config, const Values& values) {
+Status set_sentinel_names(Config& config, const SettingValues& values) {
   const auto is_plain = [](const std::string& value) {
     return !value.empty() && std::ranges::all_of(value, [](unsigned char c) {
       return std::isgraph(c) != 0 && c != ',';
@@ -171,7 +171,7 @@ Status set_sentinel_names(Config& config, const Values& values) {
   return Status::success();
 }
 
-Status set_data(Config& config, const Values& values) {
+Status set_data(Config& config, const SettingValues& values) {
   if (values[0].empty()) {
     return wrong("must name a directory");
   }
@@ -204,7 +204,7 @@ Result<ClusterNode> parse_node(std::string_view text) {
   return node;
 }
 
-Status set_nodes(Config& config, const Values& values) {
+Status set_nodes(Config& config, const SettingValues& values) {
   config.cluster_nodes.clear();
   for (const std::string& value : values) {
     const Result<ClusterNode> node = parse_node(value);
@@ -219,7 +219,7 @@ Status set_nodes(Config& config, const Values& values) {
   return Status::success();
 }
 
-Status set_join(Config& config, const Values& values) {
+Status set_join(Config& config, const SettingValues& values) {
   config.cluster_join.clear();
   for (const std::string& value : values) {
     const Result<Address> parsed = parse_address(value);
@@ -231,7 +231,7 @@ Status set_join(Config& config, const Values& values) {
 
 // Sets the lease and the election timeouts from a preset. Their individual settings come later in
 // the table, so they override the preset.
-Status set_preset(Config& config, const Values& values) {
+Status set_preset(Config& config, const SettingValues& values) {
   const std::string& name = values[0];
   RETURN_IF_ERROR(one_of(name, {"development", "testing", "production", "continent", "global"}));
   if (name == "global") {
@@ -246,25 +246,25 @@ Status set_preset(Config& config, const Values& values) {
   return Status::success();
 }
 
-Status set_sync(Config& config, const Values& values) {
+Status set_sync(Config& config, const SettingValues& values) {
   RETURN_IF_ERROR(one_of(values[0], {"always", "interval", "never"}));
   config.sync = values[0];
   return Status::success();
 }
 
-Status set_tls_clients(Config& config, const Values& values) {
+Status set_tls_clients(Config& config, const SettingValues& values) {
   RETURN_IF_ERROR(one_of(values[0], {"optional", "required"}));
   config.tls_clients = values[0];
   return Status::success();
 }
 
-Status set_engine(Config& config, const Values& values) {
+Status set_engine(Config& config, const SettingValues& values) {
   RETURN_IF_ERROR(one_of(values[0], {"uring", "plain"}));
   config.disk_engine = values[0];
   return Status::success();
 }
 
-Status set_level(Config& config, const Values& values) {
+Status set_level(Config& config, const SettingValues& values) {
   static constexpr std::string_view kLevels[] = {"info", "warning", "error"};
   RETURN_IF_ERROR(one_of(values[0], {"info", "warning", "error"}));
   config.log_level = static_cast<LogLevel>(

@@ -12,7 +12,7 @@ def inspect(root):
     findings = list(table.findings)
     findings += layers.check_own_headers(files)
     findings += formatting.check(files, root)
-    findings += joined.check(files)
+    findings += joined.check(files, table)
     findings += references.check_file_names(files)
     findings += references.check_unused(files)
     findings += names.check_indexes(files)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A folder is compiled as a unity build, which must not change the meaning of its sources.
+"""A layer is compiled as a unity build, which must not change the meaning of its sources.
 
 The compiler reports two definitions of one name. It does not report that a name in the unnamed
 namespace of one source overloads a function of the next source, or hides a name of a header there.
@@ -30,22 +30,22 @@ def _names(file):
             yield Name(space, found.group(found.lastindex), number, is_private)
 
 
-def _unit(file):
+def _unit(file, table):
     """Returns a key that identifies the file's unity build; see cmake/folders.cmake."""
-    return file.folder, file.is_test, "/api/cli" in file.path and not file.is_test
+    return table.unit_of(file.folder), file.is_test, "/api/cli" in file.path and not file.is_test
 
 
-def check(files):
+def check(files, table):
     units, shared = collections.defaultdict(list), collections.defaultdict(set)
     for file in files:
         if file.is_header:
             for name in _names(file):
                 shared[name.word].add(name.space + "::")
         elif file.is_cpp and not file.stem.endswith("_main"):
-            units[_unit(file)].append(file)
+            units[_unit(file, table)].append(file)
     for (folder, *_), sources in units.items():
         if folder != "clients/cpp/examples":  # each of them is a program
-            yield from _check_unit(sources, shared)
+            yield from _check_unit(sorted(sources, key=lambda file: file.path), shared)
 
 
 def _check_unit(sources, shared):

@@ -4,9 +4,12 @@
 A layer is a folder with a row in the table, plus its subfolders that have no row of their own.
 A row of the kind "part" orders the subfolders within one layer.
 cmake/layers.cmake reads the same table.
+
+python3 -m tidy.layers FOLDER <ARCHITECTURE.md prints the layer with which a folder is compiled.
 """
 import dataclasses
 import re
+import sys
 
 from tidy.tree import Finding
 
@@ -70,6 +73,10 @@ class Table:
         allowed += [layer.rpartition("/")[0]] if ".." in allowed else []
         return other is not None and (other in allowed or _pattern_of(other) in allowed)
 
+    def unit_of(self, folder):
+        """Returns the layer with which a folder is compiled."""
+        return self._whole_of(self.find(folder)[0]) or folder
+
     def _whole_of(self, layer):
         """Returns the parent of a part, and any other layer unchanged."""
         _, row = self.find(layer)
@@ -121,3 +128,7 @@ def _check_include(file, table, line, target):
         where = "tests of " if file.is_test else ""
         yield file.finding(line, "layers",
                            f"{where}{file.folder} may not include {folder} (\"{target}\")")
+
+
+if __name__ == "__main__":
+    print(Table(sys.stdin.read()).unit_of(sys.argv[1]))

@@ -15,7 +15,7 @@ namespace {
 
 using Clock = std::chrono::steady_clock;
 
-constexpr auto kPause = std::chrono::milliseconds(200);
+constexpr auto kPreviewIntervalMin = std::chrono::milliseconds(200);
 // A preview redraws the rows that may still change. This is the pause between two previews, as a
 // multiple of the time that the last one took to compute. Previews thus use at most a fifth of the
 // job's time.
@@ -111,7 +111,8 @@ class TableSink final : public Sink {
     const auto end = Clock::now();
     in_preview_ = false;
     has_new_preview_ = true;
-    next_preview_ = end + std::max<Clock::duration>(kPause, kRestPerPreview * (end - begin_));
+    next_preview_ =
+        end + std::max<Clock::duration>(kPreviewIntervalMin, kRestPerPreview * (end - begin_));
   }
 
  private:
@@ -180,7 +181,7 @@ class TableSink final : public Sink {
   bool in_preview_ = false;
   bool has_new_preview_ = false;
   Clock::time_point begin_;
-  Clock::time_point next_preview_ = Clock::now() + kPause;
+  Clock::time_point next_preview_ = Clock::now() + kPreviewIntervalMin;
 };
 
 }  // namespace

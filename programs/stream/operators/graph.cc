@@ -134,7 +134,7 @@ struct SavedOperator {
 // Serializes the state of all operators. An operator splits its large data into sections, such as
 // one per window. For each operator, this writes the watermarks, the scalar values, the number of
 // sections, and then each section's key and snapshot.
-Result<std::string> to_bytes(const std::vector<SavedOperator>& operators) {
+Result<std::string> encode_operators(const std::vector<SavedOperator>& operators) {
   std::string bytes;
   Writer writer(bytes);
   for (const SavedOperator& one : operators) {
@@ -326,7 +326,7 @@ Result<kernel::Snapshot> OperatorGraph::snapshot(SnapshotScope scope) const {
     one->save_time(writer);
     saved.push_back({std::move(time), std::move(*state)});
   }
-  return kernel::Snapshot([saved = std::move(saved)] { return to_bytes(saved); });
+  return kernel::Snapshot([saved = std::move(saved)] { return encode_operators(saved); });
 }
 
 Result<std::string> OperatorGraph::save(SnapshotScope scope) const {
@@ -368,13 +368,14 @@ Result<std::string> OperatorGraph::join_states(const std::vector<std::string_vie
     result.time = one.time;
     result.state.values = one.state.values;
     for (const auto& [section, pieces] : one.state.sections) {
-      // The lambda captures pointers into `found`, which outlives the call of to_bytes() below.
+      // The lambda captures pointers into `found`, which outlives the call of encode_operators()
+      // below.
       result.state.sections[section] = [this, i, key = &section, of_section = &pieces] {
         return operators_[i]->join_pieces(*key, *of_section);
       };
     }
   }
-  return to_bytes(joined);
+  return encode_operators(joined);
 }
 
 }  // namespace quorate::stream

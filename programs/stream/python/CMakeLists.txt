@@ -2,4 +2,4 @@
 set_property(DIRECTORY APPEND PROPERTY CMAKE_CONFIGURE_DEPENDS ${path}/quorate_function.py)
 file(READ ${path}/quorate_function.py QUORATE_FUNCTION_PROGRAM)
 configure_file(${path}/program.cc.in gen/function_program.cc @ONLY)
-target_sources(programs_stream_python PRIVATE ${CMAKE_BINARY_DIR}/gen/function_program.cc)
+target_sources(programs_stream PRIVATE ${CMAKE_BINARY_DIR}/gen/function_program.cc)

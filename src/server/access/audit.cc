@@ -37,7 +37,7 @@ Status file_error(const std::string& path) {
 }
 
 // Names and paths are untrusted, so they are truncated, and escaped unless they are valid UTF-8.
-std::string shown(std::string_view text) {
+std::string audit_text(std::string_view text) {
   const std::string bounded(text.substr(0, kFieldBytesMax));
   if (is_utf8(bounded)) {
     return bounded;
@@ -115,7 +115,7 @@ Result<AuditTail> read_end(int file, const std::string& path) {
   return AuditTail{begin + last + 1, number, std::string(line.chain)};
 }
 
-uint64_t number_in(std::string_view name) {
+uint64_t log_file_number(std::string_view name) {
   uint64_t number = 0;
   if (name.size() <= kKeptName.size() + kKeptEnd.size() || !name.starts_with(kKeptName) ||
       !name.ends_with(kKeptEnd)) {
@@ -195,7 +195,8 @@ void AuditLog::note(const AuditEvent& event) {
   AuditEvent logged = event;
   std::string summary;
   const auto key_of = [](const AuditEvent& one) {
-    return std::array{shown(one.caller), shown(one.peer), shown(one.action), shown(one.outcome)};
+    return std::array{audit_text(one.caller), audit_text(one.peer), audit_text(one.action),
+                      audit_text(one.outcome)};
   };
   if (event.outcome == "asked" && !repeats_.contains(key_of(event)) &&
       !take_request_token(event.caller, second)) {
@@ -234,10 +235,10 @@ void AuditLog::append(const AuditEvent& event) {
   const json::object object = {{"line", next_},
                                {"at_ms", clock_.wall().millis()},
                                {"node", node_},
-                               {"caller", shown(event.caller)},
-                               {"peer", shown(event.peer)},
-                               {"deed", shown(event.action)},
-                               {"outcome", shown(event.outcome)}};
+                               {"caller", audit_text(event.caller)},
+                               {"peer", audit_text(event.peer)},
+                               {"deed", audit_text(event.action)},
+                               {"outcome", audit_text(event.outcome)}};
   std::string body = json::serialize(object);
   body.pop_back();  // the closing brace
   std::string chain = next_chain(chain_, body);
@@ -308,7 +309,7 @@ std::vector<std::string> audit_files(const std::string& directory) {
   for (std::filesystem::directory_iterator at(directory, error); !error && at != end;
        at.increment(error)) {
     const std::string name = at->path().filename().string();
-    const uint64_t number = name == "audit.log" ? UINT64_MAX : number_in(name);
+    const uint64_t number = name == "audit.log" ? UINT64_MAX : log_file_number(name);
     if (number != 0) {
       found[number] = directory + "/" + name;
     }

@@ -33,7 +33,7 @@ using Certificate = std::unique_ptr<X509, OpenSslDeleter<X509_free>>;
 using Bio = std::unique_ptr<BIO, OpenSslDeleter<BIO_free_all>>;
 using Extension = std::unique_ptr<X509_EXTENSION, OpenSslDeleter<X509_EXTENSION_free>>;
 
-Status failed(const std::string& what) {
+Status openssl_error(const std::string& what) {
   char text[256] = "unknown";
   if (const unsigned long code = ERR_get_error(); code != 0) {
     ERR_error_string_n(code, text, sizeof text);
@@ -47,9 +47,9 @@ Status creation_error(const std::string& path) {
           path + ": " + std::strerror(errno)};
 }
 
-bool exists(const std::string& path) { return ::access(path.c_str(), F_OK) == 0; }
+bool path_exists(const std::string& path) { return ::access(path.c_str(), F_OK) == 0; }
 
-std::string_view text_of(BIO* memory) {
+std::string_view contents_of(BIO* memory) {
   char* bytes = nullptr;
   const long size = BIO_get_mem_data(memory, &bytes);
   return {bytes, static_cast<size_t>(size)};
@@ -66,10 +66,10 @@ Status write_pair(const std::string& stem, X509* certificate, EVP_PKEY* key) {
   const Bio certificate_text(BIO_new(BIO_s_mem()));
   if (PEM_write_bio_PrivateKey(key_text.get(), key, nullptr, nullptr, 0, nullptr, nullptr) != 1 ||
       PEM_write_bio_X509(certificate_text.get(), certificate) != 1) {
-    return failed("writing " + stem);
+    return openssl_error("writing " + stem);
   }
-  RETURN_IF_ERROR(write_new_file(stem + ".key", text_of(key_text.get()), 0600));
-  return write_new_file(stem + ".pem", text_of(certificate_text.get()), 0644);
+  RETURN_IF_ERROR(write_new_file(stem + ".key", contents_of(key_text.get()), 0600));
+  return write_new_file(stem + ".pem", contents_of(certificate_text.get()), 0644);
 }
 
 Result<Certificate> read_certificate(const std::string& path) {
@@ -77,7 +77,7 @@ Result<Certificate> read_certificate(const std::string& path) {
   Certificate certificate(
       file == nullptr ? nullptr : PEM_read_bio_X509(file.get(), nullptr, nullptr, nullptr));
   if (certificate == nullptr) {
-    return failed("reading " + path);
+    return openssl_error("reading " + path);
   }
   return certificate;
 }
@@ -87,7 +87,7 @@ Result<Key> read_key(const std::string& path) {
   Key key(file == nullptr ? nullptr
                           : PEM_read_bio_PrivateKey(file.get(), nullptr, nullptr, nullptr));
   if (key == nullptr) {
-    return failed("reading " + path);
+    return openssl_error("reading " + path);
   }
   return key;
 }
@@ -104,7 +104,7 @@ Result<Certificate> draft(EVP_PKEY* key, const std::string& name, int days) {
   Certificate certificate(X509_new());
   unsigned char serial[16];
   if (certificate == nullptr || RAND_bytes(serial, sizeof serial) != 1) {
-    return failed("creating a certificate");
+    return openssl_error("creating a certificate");
   }
   serial[0] &= 0x7f;  // a serial number must be positive
   BIGNUM* const number = BN_bin2bn(serial, sizeof serial, nullptr);
@@ -121,7 +121,7 @@ Result<Certificate> draft(EVP_PKEY* key, const std::string& name, int days) {
                      X509_time_adj_ex(X509_getm_notAfter(certificate.get()), days, 0, nullptr);
   if (!numbered || !named || !dated || X509_set_version(certificate.get(), 2) != 1 ||
       X509_set_pubkey(certificate.get(), key) != 1) {
-    return failed("creating a certificate");
+    return openssl_error("creating a certificate");
   }
   return certificate;
 }
@@ -158,7 +158,7 @@ std::string hosts_of(X509* certificate) {
     GENERAL_NAME_print(text.get(), sk_GENERAL_NAME_value(names, i));
   }
   GENERAL_NAMES_free(names);
-  return std::string(text_of(text.get()));
+  return std::string(contents_of(text.get()));
 }
 
 }  // namespace
@@ -198,12 +198,12 @@ Status ensure_authority(const std::string& directory) {
     return creation_error(directory);
   }
   const std::string stem = directory + "/ca";
-  if (exists(stem + ".pem") && exists(stem + ".key")) {
+  if (path_exists(stem + ".pem") && path_exists(stem + ".key")) {
     return Status::success();
   }
   const Key key(EVP_EC_gen("P-256"));
   if (key == nullptr) {
-    return failed("generating a private key");
+    return openssl_error("generating a private key");
   }
   const Result<Certificate> certificate = draft(key.get(), "Quorate authority", kAuthorityDays);
   RETURN_IF_ERROR(certificate);
@@ -214,7 +214,7 @@ Status ensure_authority(const std::string& directory) {
       add_extension(x509, x509, NID_key_usage, "critical,keyCertSign,cRLSign") &&
       add_extension(x509, x509, NID_subject_key_identifier, "hash");
   if (!extended || X509_sign(x509, key.get(), EVP_sha256()) == 0) {
-    return failed("signing the authority");
+    return openssl_error("signing the authority");
   }
   return write_pair(stem, x509, key.get());
 }
@@ -226,7 +226,7 @@ Status make_certificate(const std::string& directory, const CertificateRequest& 
   }
   RETURN_IF_ERROR(check_names_no_other_node(request.name, request));
   const std::string stem = directory + "/" + request.file;
-  if (exists(stem + ".pem")) {
+  if (path_exists(stem + ".pem")) {
     return {Code::kAlreadyExists, stem + ".pem exists: remove it first, if you want a new one"};
   }
   const Result<Certificate> authority = read_certificate(directory + "/ca.pem");
@@ -235,7 +235,7 @@ Status make_certificate(const std::string& directory, const CertificateRequest& 
   RETURN_IF_ERROR(authority_key);
   const Key key(EVP_EC_gen("P-256"));
   if (key == nullptr) {
-    return failed("generating a private key");
+    return openssl_error("generating a private key");
   }
   const Result<Certificate> certificate = draft(key.get(), request.name, kCertificateDays);
   RETURN_IF_ERROR(certificate);
@@ -251,7 +251,7 @@ Status make_certificate(const std::string& directory, const CertificateRequest& 
       add_extension(x509, authority->get(), NID_authority_key_identifier, "keyid") &&
       add_extension(x509, authority->get(), NID_subject_alt_name, alternatives(request));
   if (!extended || X509_sign(x509, authority_key->get(), EVP_sha256()) == 0) {
-    return failed("signing " + request.file);
+    return openssl_error("signing " + request.file);
   }
   return write_pair(stem, x509, key.get());
 }
@@ -284,7 +284,7 @@ Result<Stamp> end_of_certificate(const std::string& file) {
   RETURN_IF_ERROR(certificate);
   std::tm end = {};
   if (ASN1_TIME_to_tm(X509_get0_notAfter(certificate->get()), &end) != 1) {
-    return failed("reading the expiry date of " + file);
+    return openssl_error("reading the expiry date of " + file);
   }
   return Stamp::from_millis(int64_t{::timegm(&end)} * 1'000);
 }

@@ -36,7 +36,7 @@ std::string scrypt(std::string_view password, std::string_view salt, const Scryp
   return done == 1 ? out : "";
 }
 
-std::vector<std::string_view> split(std::string_view text, char by) {
+std::vector<std::string_view> split_hash(std::string_view text, char by) {
   std::vector<std::string_view> parts;
   for (size_t at = text.find(by); at != std::string_view::npos; at = text.find(by)) {
     parts.push_back(text.substr(0, at));
@@ -93,7 +93,7 @@ Result<std::string> hash_password(std::string_view password) {
 }
 
 bool password_matches(std::string_view password, std::string_view hash) {
-  const std::vector<std::string_view> parts = split(hash, '$');
+  const std::vector<std::string_view> parts = split_hash(hash, '$');
   ScryptCost cost;
   const bool readable = parts.size() == 6 && parts[0] == "scrypt" &&
                         read_number(parts[1], 20, cost.log2_n) &&
