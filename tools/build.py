@@ -24,6 +24,7 @@ WARNING = re.compile(r":\d+: warning: ")
 # includes.
 OBJECT_BYTES = 64_000
 SECONDS_BETWEEN_LINES = 20  # if the output is not a terminal
+SECONDS_TO_MEASURE = 20  # a shorter build has probably taken its objects from ccache
 
 
 class Interrupted(Exception):
@@ -158,23 +159,29 @@ def plan(folder, targets, turn):
 
 
 class Progress:
-    def __init__(self, title, costs, now):
+    def __init__(self, title, costs, now, speed=None):
+        """`speed` is the cost per second that an earlier build has measured, if there was one."""
         self.title = title
+        self.speed = speed
         self.warnings = 0
         self.pending = dict(costs)
         self.total = sum(costs.values())
         self.count = len(costs)
-        self.begin = self.shown = self.advanced = now
+        self.begin = self.advanced = now
+        self.shown = now - SECONDS_BETWEEN_LINES
         self.is_terminal = sys.stderr.isatty()
 
     def text(self, now):
         share = 1 - sum(self.pending.values()) / self.total
         text = (f"dev: building {self.title}: {share:.0%} "
                 f"({self.count - len(self.pending)} of {self.count})")
-        if share < 0.03 or not self.pending or now - self.begin < 5:
+        if self.speed and share < 0.5:
+            left = sum(self.pending.values()) / self.speed
+        elif share >= 0.03 and self.pending and now - self.begin >= 5:
+            left = (self.advanced - self.begin) * (1 - share) / share
+        else:
             return text
         # The estimate counts down between results, but never reaches zero, since it may be too low.
-        left = (self.advanced - self.begin) * (1 - share) / share
         return f"{text}, about {in_words(max(left - (now - self.advanced), left / 2, 1))} left"
 
     def take(self, line, now):
@@ -204,8 +211,10 @@ def build(arguments):
     folder = ROOT / "build" / arguments.preset
     with Turn(folder, arguments.background) as turn:
         configure(folder, arguments.duckdb and os.path.abspath(arguments.duckdb), turn)
+        speed_file = folder / "dev.speed"
+        speed = float(speed_file.read_text() or 0) if speed_file.exists() else None
         progress = Progress(" ".join(arguments.targets), plan(folder, arguments.targets, turn),
-                            time.monotonic())
+                            time.monotonic(), speed)
         try:
             command = ["ninja", "-C", folder, "-j", arguments.jobs, *arguments.targets]
             for line in lines_of(command, turn):
@@ -213,7 +222,10 @@ def build(arguments):
         finally:
             progress.clear()
         if progress.count:
-            say(f"built {progress.title} in {in_words(time.monotonic() - progress.begin)}")
+            seconds = time.monotonic() - progress.begin
+            say(f"built {progress.title} in {in_words(seconds)}")
+            if seconds >= SECONDS_TO_MEASURE:
+                speed_file.write_text(str(progress.total / seconds))
     # This replaces -Werror, with which the gate could not share cached objects with other builds.
     # ccache repeats the warnings of a cached compilation.
     if progress.warnings and os.environ.get("QUORATE_WARNINGS_FAIL"):

@@ -26,6 +26,7 @@ ExitCode hand_over_to(const ExternalProgram& program, std::vector<std::string> w
   const std::vector<char*> arguments = pointers_to(words);
   const std::string beside = path_beside(program);
   ::execv(beside.c_str(), arguments.data());
+  ::execv((beside + ".pending").c_str(), arguments.data());  // see tools/pending
   ::execvp(arguments.front(), arguments.data());
   io.error("quorate: " + std::string(program.what) + " is not installed: there is no " + beside +
            ", and it is not on the PATH.\nInstall the package " + std::string(program.package) +

@@ -33,7 +33,7 @@ def inspect(root):
 
 def _is_ours(file):
     return (file.is_cpp or file.is_transcript or file.suffix in (".md", ".py", ".sh")
-            or file.name == "CMakeLists.txt" or file.path in ("dev", ".ci/run"))
+            or file.name == "CMakeLists.txt" or file.path in ("dev", ".ci/run", "tools/pending"))
 
 
 def _text_of(files, path):

@@ -1,0 +1,2 @@
+# The server must be as fast as that of `quorate`, which is linked in this way.
+target_link_options(quorate-dev PRIVATE $<$<CONFIG:Release>:-static-libstdc++ -static-libgcc>)
