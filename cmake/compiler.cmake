@@ -1,5 +1,5 @@
 # The options of the compiler. Warnings are not errors here, because each new compiler has new ones;
-# ./dev ci fails if there is any.
+# ./dev test --all fails if there is any.
 set(CMAKE_CXX_STANDARD 20)
 set(CMAKE_CXX_STANDARD_REQUIRED ON)
 set(CMAKE_CXX_EXTENSIONS OFF)

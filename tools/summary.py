@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""summary.py FOLDER: prints the last lines of `./dev test` and `./dev ci`.
+"""summary.py FOLDER [NOTE...]: prints the last lines of `./dev test`.
 
 FOLDER/steps has a line "RESULT SECONDS NAME" for each step. A step may leave a JUnit report in
 NAME.xml, or its output in NAME.log. A step without a report counts as one test.
@@ -29,7 +29,7 @@ def read_report(path):
     return tests
 
 
-def summarize(folder):
+def summarize(folder, notes):
     table, failures = [], []
     passed = failed = 0
     for line in (folder / "steps").read_text().splitlines():
@@ -45,10 +45,10 @@ def summarize(folder):
             failures += [f"FAILED {step}: {name}" for name in names] or [f"FAILED {step}"]
             failed += len(names) or 1
         passed += len(tests["passed"]) if counts else result == "ok"
-    return [*table, *failures, f"{passed} passed, {failed} failed"], failed
+    return [*table, *failures, *notes, f"{passed} passed, {failed} failed"], failed
 
 
 if __name__ == "__main__":
-    lines, failures = summarize(pathlib.Path(sys.argv[1]))
+    lines, failures = summarize(pathlib.Path(sys.argv[1]), sys.argv[2:])
     print("\n".join(lines))
     sys.exit(1 if failures else 0)

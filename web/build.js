@@ -1,6 +1,6 @@
 // SPDX-License-Identifier: Apache-2.0
 // Builds web/dist, which is committed and compiled into the server. Two builds of the same sources
-// give the same bytes; `./dev ci` compares them.
+// give the same bytes; `./dev test --all` compares them.
 import { existsSync, mkdirSync, readFileSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { fileURLToPath } from 'node:url'
