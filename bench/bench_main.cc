@@ -11,41 +11,14 @@
 
 #include "base/text.h"
 #include "bench/common/benches.h"
+#include "cli/bench_help.h"
 #include "os/process.h"
 
 namespace quorate::bench {
 namespace {
 
-constexpr const char* kHelp =
-    "usage: quorate bench NAME [OPTIONS]\n"
-    "\n"
-    "  core        the consensus core: latency, throughput, failover, many groups,\n"
-    "              restart\n"
-    "  kv          keys and values: rates, batches, sessions; vs. Redis, etcd\n"
-    "  embedded    latency of calls to an embedded node, with 1 to 7 nodes\n"
-    "  lock        locks over HTTP and RESP: rates, hand-over, deadlocks, failover\n"
-    "  queue       messages over HTTP and RESP: rates, latencies, losses, memory,\n"
-    "              failover; vs. RabbitMQ and NATS JetStream, if installed\n"
-    "  services    locks, queues and the cache over HTTP at 1 to 9 nodes; 10 minutes\n"
-    "  redundancy  the task service on clusters of 1 to 5 nodes; 5 minutes\n"
-    "  regions     nodes that are 2 to 300 ms apart; 10 minutes\n"
-    "  scale       the capacity of 3 to 9 nodes; 50 idle nodes; 3 minutes\n"
-    "\n"
-    "  --quick     run shorter, less precise measurements (usually under 40 s)\n"
-    "  --smallest  run a minimal smoke test; the measured values are meaningless\n"
-    "  --json FILE also write {\"machine\": ..., \"rows\": [...]} to FILE\n"
-    "  --only ID   run only the measurements whose ID begins with this prefix;\n"
-    "              separate several prefixes with commas\n"
-    "  --dir PATH  where the nodes keep their data (default: ./bench-data); use a\n"
-    "              real disk\n"
-    "\n"
-    "  for redundancy: --cluster-sizes 1,3,5 --operations 1000 --runs 3\n"
-    "\n"
-    "The exit code is 1 if an unexpected error occurs or written data is missing.\n"
-    "A result that misses its target (the column 'bar') is not an error.\n";
-
-int usage(const char* first_violation) {
-  std::fprintf(stderr, "%s\n\n%s", first_violation, kHelp);
+int usage(const char* error) {
+  std::fprintf(stderr, "%s\n\n%s", error, cli::bench_help().c_str());
   return 2;
 }
 
@@ -112,7 +85,7 @@ int bench_main(int argc, char** argv) {
     return std::string_view(word) == "--help" || std::string_view(word) == "-h";
   });
   if (argc < 2 || asks || std::string_view(argv[1]) == "help") {
-    std::printf("%s", kHelp);
+    std::printf("%s", cli::bench_help().c_str());
     return argc < 2 ? 2 : 0;
   }
   Arguments arguments;
@@ -126,6 +99,7 @@ int bench_main(int argc, char** argv) {
       {"core", run_core},       {"kv", run_kv},       {"embedded", run_embedded},
       {"lock", run_lock},       {"queue", run_queue}, {"redundancy", run_redundancy},
       {"regions", run_regions}, {"scale", run_scale}, {"services", run_services}};
+  static_assert(std::size(benches) == std::size(cli::kBenchmarks));
   for (const auto& [name, run] : benches) {
     if (arguments.name == name) {
       return run(arguments);

@@ -11,6 +11,7 @@
 #include <vector>
 
 #include "base/text.h"
+#include "cli/bench_help.h"
 #include "cli/commands.h"
 #include "cli/completion.h"
 #include "cli/programs.h"
@@ -19,7 +20,6 @@
 #include "programs/quorate/backup/backup.h"
 #include "programs/quorate/tour.h"
 #include "programs/worker/commands.h"
-#include "programs/worker/options.h"
 #include "server/all_services.h"
 #include "server/commands.h"
 #include "server/version.h"
@@ -71,18 +71,6 @@ std::span<const quorate::cli::Flag> restore_flags() {
   return {};
 }
 
-std::vector<CompletionItem> test_items() {
-  return {{"pytest", "the tests that pytest would run"},
-          {"ctest", "the tests of a CMake project"},
-          {"gtest", "the tests of GoogleTest programs"},
-          {"list", "one command per line of a file"},
-          {"results", "show the results of an earlier run"},
-          {"rerun", "run the remaining tests of an interrupted run"},
-          {"flaky", "list the tests that fail intermittently"},
-          {"output", "print the complete output of a test"},
-          {"audit", "verify that a run on a cluster lost no test"}};
-}
-
 std::vector<CompletionItem> test_flag_items() {
   std::vector<CompletionItem> flags;
   for (const quorate::cli::Flag& flag : quorate::cli::test_flags()) {
@@ -102,7 +90,15 @@ int run_completion(const Words& words) {
   return static_cast<int>(quorate::cli::completion_main(known, words, io));
 }
 
+bool asks_for_help(std::string_view word) {
+  return word == "help" || word == "--help" || word == "-h";
+}
+
 quorate::cli::ExitCode run_bench(const Words& words, quorate::cli::Io& io) {
+  if (std::any_of(words.begin(), words.end(), asks_for_help)) {
+    std::cout << quorate::cli::bench_help();
+    return quorate::cli::ExitCode::kDone;
+  }
   return quorate::cli::hand_over_to(
       {"quorate-bench", "the bench program", "./dev build bench", "quorate"}, words, io);
 }
@@ -217,7 +213,7 @@ std::vector<TopLevelCommand> node_topics() {
            "run benchmarks on this machine",
            run_client<run_bench>,
            {},
-           {{"core"}, {"kv"}, {"embedded"}, {"lock"}, {"queue"}},
+           quorate::cli::completion_words(quorate::cli::kBenchmarks),
            {{"--quick", "finish within 40 seconds"},
             {"--json", "also write a JSON file"},
             {"--only", "select measurements by ID prefix"},
@@ -252,7 +248,7 @@ std::vector<TopLevelCommand> other_topics() {
            "run the tests of a project in parallel, here or on task workers",
            quorate::cli::test_main,
            {},
-           test_items(),
+           quorate::cli::completion_words(quorate::cli::test_subcommands()),
            test_flag_items()},
           {"completion",
            "print a script that completes commands in bash or zsh",
@@ -308,7 +304,9 @@ int unknown(const std::string& name) {
         std::find_if(topics().begin(), topics().end(),
                      [group](const TopLevelCommand& each) { return each.name == group; });
     const quorate::cli::Command* const found = quorate::cli::find_command(name, topic->commands);
-    meant = found == nullptr ? meant : std::string(group) + " " + std::string(found->name);
+    if (found != nullptr) {
+      meant = std::string(group) + " " + std::string(found->name);
+    }
   }
   std::cerr << "quorate: no such command: " << name;
   if (!meant.empty()) {
@@ -344,8 +342,7 @@ Words with_flags_behind(Words words) {
 
 int main(int count, char** arguments) {
   Words words = with_flags_behind(Words(arguments + 1, arguments + count));
-  const bool helps =
-      !words.empty() && (words[0] == "help" || words[0] == "--help" || words[0] == "-h");
+  const bool helps = !words.empty() && asks_for_help(words[0]);
   if (words.empty() || (helps && (words.size() == 1 || words[1] == "--help"))) {
     (words.empty() ? std::cerr : std::cout) << help();
     return words.empty() ? 2 : 0;

@@ -6,6 +6,7 @@
 #include <string>
 #include <vector>
 
+#include "cli/completion.h"
 #include "cli/session.h"
 
 namespace quorate::cli {
@@ -17,6 +18,7 @@ namespace quorate::cli {
 [[nodiscard]] std::span<const Flag> worker_flags();
 [[nodiscard]] std::span<const Flag> exec_flags();
 [[nodiscard]] std::span<const Flag> test_flags();
+[[nodiscard]] std::span<const Subcommand> test_subcommands();
 
 // `words` are the arguments after "test". Returns the exit code.
 [[nodiscard]] int test_main(const std::vector<std::string>& words);

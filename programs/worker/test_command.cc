@@ -152,24 +152,25 @@ Usage: quorate test [TOOL [ARGUMENTS]] [FLAGS]
 
 If you name no tool, it is detected from the files in the current folder.
 
-  pytest [ARGUMENTS OF PYTEST]   the tests that pytest would run
-  go [ARGUMENTS OF GO TEST]      the tests of these packages, or of ./...
-  cargo [ARGUMENTS OF CARGO TEST]
-                                 the tests and doc tests of a Rust project
-  jest, vitest [THEIR ARGUMENTS] the tests of a JavaScript project
-  ctest [BUILD_TREE] [-R RE] [-L RE]
-                                 the tests of a CMake project
-  gtest PROGRAM... [--gtest_filter=F]
-                                 the tests of GoogleTest programs
-  list FILE                      one command per line; it may report many tests
-                                 as JUnit XML or TAP
+)";
 
-  --last-failed [RUN]            reruns the tests that failed in the last run
-  rerun [RUN]                    runs the tests that an interrupted run left out
-  results [RUN] [--failed|--flaky|--slowest|--json]
-  flaky                          lists tests that failed, then passed on a retry
-  output TEST [RUN]              fetches the full output of a test from a worker
-  audit [RUN]                    proves that a run on a cluster lost no test
+constexpr cli::Subcommand kTestSubcommands[] = {
+    {"pytest", "[ARGUMENTS OF PYTEST]", "the tests that pytest would run"},
+    {"go", "[ARGUMENTS OF GO TEST]", "the tests of these packages, or of ./..."},
+    {"cargo", "[ARGUMENTS OF CARGO TEST]", "the tests and doc tests of a Rust project"},
+    {"jest", "[ARGUMENTS OF JEST]", "the tests that Jest would run"},
+    {"vitest", "[ARGUMENTS OF VITEST]", "the tests that Vitest would run"},
+    {"ctest", "[BUILD_TREE] [-R RE] [-L RE]", "the tests of a CMake project"},
+    {"gtest", "PROGRAM... [--gtest_filter=F]", "the tests of GoogleTest programs"},
+    {"list", "FILE", "one command per line; it may report many tests\nas JUnit XML or TAP"},
+    {"rerun", "[RUN]", "runs the tests that an interrupted run left out"},
+    {"results", "[RUN] [--failed|--flaky|--slowest|--json]", "shows the results of an earlier run"},
+    {"flaky", "", "lists tests that failed, then passed on a retry"},
+    {"output", "TEST [RUN]", "fetches the full output of a test from a worker"},
+    {"audit", "[RUN]", "proves that a run on a cluster lost no test"}};
+
+constexpr std::string_view kHelpAfterSubcommands =
+    R"(  --last-failed [RUN]            reruns the tests that failed in the last run
 
 With --node, or QUORATE_NODES in the environment, the tests run on the workers
 of that cluster ('quorate help worker').
@@ -185,6 +186,12 @@ constexpr std::string_view kCodes = R"(
 Exit codes: 0 passed; 1 tests failed; 2 wrong usage, or no test; 3 the tests
 could not be listed or started; 4 the deadline was reached; 130 interrupted.
 )";
+
+std::string test_help() {
+  return std::string(kHelp) + cli::subcommands_help(kTestSubcommands, 33) +
+         std::string(kHelpAfterSubcommands) + cli::describe_flags(cli::test_flags()) +
+         std::string(kCodes);
+}
 
 int fail(TestExit exit, const std::string& text) {
   std::cerr << "quorate: " << text << "\n";
@@ -648,7 +655,7 @@ int run_recognised(HistoryStore& store, Words flags) {
     return fail(found.status());
   }
   if (found->empty()) {
-    std::cerr << kHelp << cli::describe_flags(cli::test_flags()) << kCodes
+    std::cerr << test_help()
               << "\nquorate: cannot detect the test tool from the files in this folder.\n"
                  "Name the tool, for example: quorate test pytest\n";
     return static_cast<int>(TestExit::kUsage);
@@ -671,7 +678,7 @@ int run_recognised(HistoryStore& store, Words flags) {
 int run_test_command(const Words& words) {
   if ((!words.empty() && (words[0] == "help" || words[0] == "-h")) ||
       std::find(words.begin(), words.end(), "--help") != words.end()) {
-    std::cout << kHelp << cli::describe_flags(cli::test_flags()) << kCodes;
+    std::cout << test_help();
     return static_cast<int>(TestExit::kPassed);
   }
   HistoryStore store(HistoryStore::user_cache(), fs::current_path().string());
@@ -707,6 +714,8 @@ int run_test_command(const Words& words) {
 }  // namespace quorate::worker
 
 namespace quorate::cli {
+
+std::span<const Subcommand> test_subcommands() { return worker::kTestSubcommands; }
 
 int test_main(const std::vector<std::string>& words) { return worker::run_test_command(words); }
 

@@ -1,6 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
 #include "cli/completion.h"
 
+#include <algorithm>
+
 namespace quorate::cli {
 namespace {
 
@@ -162,6 +164,37 @@ std::string zsh_script(std::span<const CompletionWord> words) {
 }
 
 }  // namespace
+
+std::string subcommands_help(std::span<const Subcommand> subcommands, size_t column) {
+  std::string help;
+  for (const Subcommand& subcommand : subcommands) {
+    const size_t summary_at = help.size() + column;
+    help.append("  ").append(subcommand.name).append(" ").append(subcommand.arguments);
+    if (help.size() < summary_at) {
+      help.resize(summary_at, ' ');
+    } else {
+      help.append("\n").append(column, ' ');
+    }
+    for (const char c : subcommand.summary) {
+      help += c;
+      if (c == '\n') {
+        help.append(column, ' ');
+      }
+    }
+    help += '\n';
+  }
+  return help;
+}
+
+std::vector<CompletionItem> completion_words(std::span<const Subcommand> subcommands) {
+  std::vector<CompletionItem> words;
+  for (const Subcommand& subcommand : subcommands) {
+    std::string summary(subcommand.summary);
+    std::replace(summary.begin(), summary.end(), '\n', ' ');
+    words.push_back({std::string(subcommand.name), summary});
+  }
+  return words;
+}
 
 std::vector<CompletionItem> completion_flags(std::span<const Flag> own) {
   Items items;

@@ -16,6 +16,18 @@ struct CompletionItem {
   std::string summary = {};
 };
 
+// A subcommand of a command that has its own argument parser. One table of these gives both the
+// help and the completion.
+struct Subcommand {
+  std::string_view name;
+  std::string_view arguments;
+  std::string_view summary;  // may have several lines
+};
+
+// Lists the subcommands, with their summaries beginning at `column`.
+[[nodiscard]] std::string subcommands_help(std::span<const Subcommand> subcommands, size_t column);
+[[nodiscard]] std::vector<CompletionItem> completion_words(std::span<const Subcommand> subcommands);
+
 // A top-level command, such as "kv" or "server". Its subcommands normally come from the table
 // `commands`. A command with its own argument parser instead lists its subcommands in `words` and
 // its flags in `flags`; the shell then offers the same flags for every subcommand.

@@ -49,8 +49,7 @@ def curl(shared):
                                    ["help", "server"], ["server", "--help"], ["help", "dev"],
                                    ["help", "kv"], ["kv", "--help"], ["help", "cluster"],
                                    ["kv", "help", "put"], ["certs", "node", "--help"],
-                                   pytest.param(["bench", "core", "--help"],
-                                                marks=pytest.mark.soak)])
+                                   ["bench", "core", "--help"]])
 def test_help_is_on_standard_output_and_no_error(words):
     done = run(*words)
     assert (done.returncode, done.stderr) == (0, b"")

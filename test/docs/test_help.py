@@ -156,8 +156,7 @@ def test_every_topic_is_tested():
     assert named == ELSEWHERE | set(TOPICS)
 
 
-@pytest.mark.parametrize("topic", [*sorted((ELSEWHERE | set(TOPICS)) - {"help", "bench"}),
-                                   pytest.param("bench", marks=pytest.mark.soak)])
+@pytest.mark.parametrize("topic", sorted((ELSEWHERE | set(TOPICS)) - {"help"}))
 def test_the_lines_of_the_help_fit_on_a_terminal(topic):
     """Only commands may be longer, because people copy them."""
     long = [line for line in help_of(topic).splitlines()
@@ -200,6 +199,10 @@ def test_bench_starts_the_program_beside_it_or_says_how_to_build_it(tmp_path):
     command = [tmp_path / "quorate", "bench", "kv", "--quick"]
     missing = subprocess.run(command, env={"PATH": ""}, capture_output=True, text=True, check=False)
     assert missing.returncode == 2 and "./dev build bench" in missing.stderr
+    assert b"--quick" in subprocess.check_output([command[0], "help", "bench"], env={"PATH": ""})
+    (tmp_path / "quorate-bench.pending").write_text('#!/bin/sh\necho pending "$@"\n')
+    (tmp_path / "quorate-bench.pending").chmod(0o755)
+    assert subprocess.check_output(command, text=True) == "pending kv --quick\n"
     (tmp_path / "quorate-bench").write_text('#!/bin/sh\necho "$@"\n')
     (tmp_path / "quorate-bench").chmod(0o755)
     assert subprocess.check_output(command, text=True) == "kv --quick\n"
