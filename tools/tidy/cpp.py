@@ -5,6 +5,7 @@ It recognises only the constructs that STYLE.md allows, and tends to ignore othe
 """
 import bisect
 import dataclasses
+import functools
 import re
 
 TOKEN = re.compile(
@@ -43,6 +44,7 @@ class Function:
     depth: int
 
 
+@functools.lru_cache(maxsize=1)  # several rules read each file in turn
 def tokens_of(text):
     """Returns the code tokens. Only the first branch of an #if is kept, so that braces balance."""
     starts = [0] + [match.end() for match in re.finditer("\n", text)]
@@ -67,6 +69,7 @@ def _follow_directive(directive, hidden):
         hidden.pop()
 
 
+@functools.cache
 def without_comments(text):
     """Blanks out comments, strings and character literals, preserving lines and columns."""
     def blank(match):
