@@ -307,4 +307,6 @@ size_t Eviction::slot_of(std::string_view table_key) const {
   return hash64(table_key) % used_at_.size();
 }
 
+void Eviction::remove_policy(KeyspaceId keyspace) { policies_.erase(keyspace); }
+
 }  // namespace quorate::kv

@@ -52,7 +52,7 @@ class Eviction {
 
   void set_goal(const std::optional<TargetSize>& goal) { goal_ = goal; }
   void add_policy(KeyspaceId keyspace, std::string_view policy);
-  void remove_policy(KeyspaceId keyspace) { policies_.erase(keyspace); }
+  void remove_policy(KeyspaceId keyspace);
   void clear() {
     policies_.clear();
     goal_.reset();

@@ -778,4 +778,10 @@ void Client::on_gone() {
   }
 }
 
+bool Client::awaits(GroupId group, std::string_view commands) const {
+  return std::ranges::any_of(pipelines_, [&](const std::unique_ptr<Pipeline>& pipeline) {
+    return pipeline->group() == group && pipeline->awaits(commands);
+  });
+}
+
 }  // namespace quorate::resp

@@ -81,11 +81,7 @@ class Client final : public Session {
   [[nodiscard]] std::string_view last_command() const;
   // True if this client is waiting for the group to run exactly these encoded commands. It is used
   // to find out which client has sent a running command.
-  [[nodiscard]] bool awaits(GroupId group, std::string_view commands) const {
-    return std::ranges::any_of(pipelines_, [&](const std::unique_ptr<Pipeline>& pipeline) {
-      return pipeline->group() == group && pipeline->awaits(commands);
-    });
-  }
+  [[nodiscard]] bool awaits(GroupId group, std::string_view commands) const;
   // Implements RESET: returns the connection to the state of a new one.
   void reset();
   // Ends the client's Pub/Sub subscriptions, its CLIENT TRACKING and its MONITOR.

@@ -2,7 +2,6 @@
 // Context: the state that all Redis clients of a node share.
 #pragma once
 
-#include <algorithm>
 #include <functional>
 #include <map>
 #include <memory>
@@ -90,16 +89,7 @@ struct Context : Backend {
     Server& server;
     CommandTable& table;
   };
-  explicit Context(const Dependencies& deps)
-      : Backend{deps.kv, deps.keyspaces, deps.clock, deps.timer},
-        services(deps.services),
-        topology(deps.topology),
-        server(deps.server),
-        table(deps.table) {
-    on_written = [this](uint64_t connection, const WrittenRevisions& write) {
-      tracking.note_write(connection, write);
-    };
-  }
+  explicit Context(const Dependencies& deps);
 
   // Adds calls of a command to the statistics of INFO and to the metrics.
   void count_calls(CommandTable::Entry& entry, Instant now, uint64_t count = 1) {
@@ -115,19 +105,10 @@ struct Context : Backend {
   }
   // True if clients of this keyspace see a Redis Cluster instead of a standalone Redis. That is the
   // case if the keys are spread over several groups, or if the node is configured that way.
-  [[nodiscard]] bool is_cluster(kv::KeyspaceId keyspace) const {
-    return is_always_cluster || kv.groups_of(keyspace, {}).size() > 1;
-  }
+  [[nodiscard]] bool is_cluster(kv::KeyspaceId keyspace) const;
   // True if this node can reach a majority in every Raft group of the keyspace. If it cannot, the
   // node reports its Redis role as replica, so that the usual health checks for Redis fail.
-  [[nodiscard]] bool has_majority(kv::KeyspaceId keyspace) const {
-    const ClusterView view = topology.view();
-    const std::vector<GroupId> groups = kv.groups_of(keyspace, {});
-    return std::ranges::all_of(view.slots, [&](const SlotsView& slots) {
-      return view.reaches_majority(slots) ||
-             (!slots.group.none() && std::ranges::find(groups, slots.group) == groups.end());
-    });
-  }
+  [[nodiscard]] bool has_majority(kv::KeyspaceId keyspace) const;
   // Returns the typed Api of the service whose state machine is M. The service's hand-written Redis
   // commands use it.
   template <class M>

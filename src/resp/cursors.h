@@ -25,23 +25,8 @@ class ScanCursors {
   void begin_at(uint64_t cursor) { next_ = cursor; }
   // Stores a scan position, and returns a new cursor for it. The cursor is never 0, which ends a
   // SCAN.
-  [[nodiscard]] uint64_t remember(std::string position) {
-    if (entries_.size() == size_max_) {
-      by_cursor_.erase(entries_.back().cursor);
-      entries_.pop_back();
-    }
-    entries_.push_front({next_, std::move(position)});
-    by_cursor_.emplace(next_, entries_.begin());
-    return next_++;
-  }
-  [[nodiscard]] std::optional<std::string> find(uint64_t cursor) {
-    const auto found = by_cursor_.find(cursor);
-    if (found == by_cursor_.end()) {
-      return std::nullopt;
-    }
-    entries_.splice(entries_.begin(), entries_, found->second);
-    return found->second->position;
-  }
+  [[nodiscard]] uint64_t remember(std::string position);
+  [[nodiscard]] std::optional<std::string> find(uint64_t cursor);
 
  private:
   struct Entry {

@@ -144,6 +144,8 @@ std::vector<uint64_t> decode_ready_answer(std::string_view answer, size_t subjec
   return reader.done() ? counts : std::vector<uint64_t>();
 }
 
+Registry::Registry(uint8_t level) : level_(level), kinds_(std::make_shared<Kinds>()) {}
+
 void Registry::add(ServiceId id, Factory factory) {
   const auto number = static_cast<size_t>(id);
   ASSERT(number > 0 && number < kServicesMax, "the service id is reserved or out of range");

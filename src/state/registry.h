@@ -332,7 +332,7 @@ class Registry {
   using Factory = std::function<std::unique_ptr<AnyMachine>()>;
 
   // `level` is the newest data format version that the registered machines support.
-  explicit Registry(uint8_t level = kFormatLevel) : level_(level) {}
+  explicit Registry(uint8_t level = kFormatLevel);
   [[nodiscard]] uint8_t level() const { return level_; }
 
   // Registers a service. REQUIRES: `id` is not kNode and is not registered yet.
@@ -351,7 +351,7 @@ class Registry {
   using Kinds = std::array<Kind, kServicesMax>;
 
   uint8_t level_;
-  std::shared_ptr<Kinds> kinds_ = std::make_shared<Kinds>();
+  std::shared_ptr<Kinds> kinds_;
 };
 
 }  // namespace quorate::state

@@ -432,4 +432,34 @@ void Table::check_invariants() const {
   ASSERT(hashed == hash_.size() && digest == digest_ && bytes == bytes_);
 }
 
+void UndoJournal::add(std::string_view key, std::optional<std::string_view> record) {
+  const size_t bytes = key.size() + record.value_or("").size();
+  // Blocks are never reallocated, because copying hundreds of megabytes would stall the loop.
+  if (blocks_.empty() || blocks_.back().capacity() - blocks_.back().size() < bytes) {
+    blocks_.emplace_back().reserve(bytes < kBlockBytes ? kBlockBytes : bytes);
+  }
+  blocks_.back().append(key).append(record.value_or(""));
+  sizes_.push_back({static_cast<uint32_t>(key.size()),
+                    record.has_value() ? static_cast<uint32_t>(record->size()) : kAbsent});
+  bytes_ += bytes + sizeof(EntrySizes);
+}
+
+void UndoJournal::remove_last() {
+  blocks_.back().resize(blocks_.back().size() - sizes_.back().bytes());
+  bytes_ -= sizes_.back().bytes() + sizeof(EntrySizes);
+  sizes_.pop_back();
+  while (blocks_.size() > 1 && blocks_.back().empty()) {
+    blocks_.pop_back();
+  }
+}
+
+void UndoJournal::clear() {
+  blocks_.resize(!blocks_.empty() && blocks_.front().capacity() < 2 * kBlockBytes ? 1 : 0);
+  for (std::string& block : blocks_) {
+    block.clear();
+  }
+  sizes_.clear();
+  bytes_ = 0;
+}
+
 }  // namespace quorate::state

@@ -49,17 +49,7 @@ class UndoJournal {
     std::optional<std::string_view> record;  // none: the key was absent
   };
 
-  void add(std::string_view key, std::optional<std::string_view> record) {
-    const size_t bytes = key.size() + record.value_or("").size();
-    // Blocks are never reallocated, because copying hundreds of megabytes would stall the loop.
-    if (blocks_.empty() || blocks_.back().capacity() - blocks_.back().size() < bytes) {
-      blocks_.emplace_back().reserve(bytes < kBlockBytes ? kBlockBytes : bytes);
-    }
-    blocks_.back().append(key).append(record.value_or(""));
-    sizes_.push_back({static_cast<uint32_t>(key.size()),
-                      record.has_value() ? static_cast<uint32_t>(record->size()) : kAbsent});
-    bytes_ += bytes + sizeof(EntrySizes);
-  }
+  void add(std::string_view key, std::optional<std::string_view> record);
   // The views are valid until the next change of the journal. REQUIRES: size() > 0.
   [[nodiscard]] UndoRecord last() const {
     const EntrySizes sizes = sizes_.back();
@@ -68,23 +58,9 @@ class UndoJournal {
     return {both.substr(0, sizes.key),
             sizes.record == kAbsent ? std::nullopt : std::optional(both.substr(sizes.key))};
   }
-  void remove_last() {
-    blocks_.back().resize(blocks_.back().size() - sizes_.back().bytes());
-    bytes_ -= sizes_.back().bytes() + sizeof(EntrySizes);
-    sizes_.pop_back();
-    while (blocks_.size() > 1 && blocks_.back().empty()) {
-      blocks_.pop_back();
-    }
-  }
+  void remove_last();
   // Removes all changes. One small block stays allocated for reuse.
-  void clear() {
-    blocks_.resize(!blocks_.empty() && blocks_.front().capacity() < 2 * kBlockBytes ? 1 : 0);
-    for (std::string& block : blocks_) {
-      block.clear();
-    }
-    sizes_.clear();
-    bytes_ = 0;
-  }
+  void clear();
 
   [[nodiscard]] size_t size() const { return sizes_.size(); }
   [[nodiscard]] uint64_t bytes() const { return bytes_; }

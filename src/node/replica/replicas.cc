@@ -968,4 +968,12 @@ Status recover(const Environment& world, const RecoveryDependencies& parts) {
   return Status::success();
 }
 
+void Replicas::make_room(size_t last) { slots_.resize(std::max(slots_.size(), last + 1)); }
+
+void Replicas::note_gone(GroupId id) { gone_.emplace_back(id, slots_[id.value()].birth); }
+
+std::unique_ptr<state::GroupMachine> Replicas::new_machine(GroupId id) const {
+  return std::make_unique<state::GroupMachine>(deps_.registry, id);
+}
+
 }  // namespace quorate::node

@@ -73,14 +73,12 @@ class Replicas final : public Bootstrapper::ReplicaHost, public Group::Delegate 
 
   // ---- for recovery -----------------------------------------------------------------------------
   // Makes find() and add() accept the group ids from 0 to `last`.
-  void make_room(size_t last) { slots_.resize(std::max(slots_.size(), last + 1)); }
+  void make_room(size_t last);
   Group& add(GroupId id, ReplicaState state);
-  [[nodiscard]] std::unique_ptr<state::GroupMachine> new_machine(GroupId id) const {
-    return std::make_unique<state::GroupMachine>(deps_.registry, id);
-  }
+  [[nodiscard]] std::unique_ptr<state::GroupMachine> new_machine(GroupId id) const;
   // Records that the removal of this group's replica is durable. If the node's identity file bars
   // the replica from voting because it may have lost data, trust_recovered() can now lift that bar.
-  void note_gone(GroupId id) { gone_.emplace_back(id, slots_[id.value()].birth); }
+  void note_gone(GroupId id);
 
   // ---- events of the node -----------------------------------------------------------------------
   void on_raft_message(NodeId from, GroupId id, const Buffer& bytes);

@@ -218,4 +218,16 @@ void TurnScheduler::release_held() {
   }
 }
 
+void ApplyListeners::on_size(const void* owner, UniqueFunction<void()> changed) {
+  size_listeners_.emplace_back(owner, std::move(changed));
+}
+
+void ApplyListeners::forget_size(const void* owner) {
+  std::erase_if(size_listeners_, [owner](const auto& each) { return each.first == owner; });
+}
+
+void ApplyListeners::add(state::AppliedListener& listener) { listeners_.push_back(&listener); }
+
+void ApplyListeners::remove(state::AppliedListener& listener) { std::erase(listeners_, &listener); }
+
 }  // namespace quorate::node

@@ -43,20 +43,16 @@ namespace quorate::node {
 
 class ApplyListeners {
  public:
-  void add(state::AppliedListener& listener) { listeners_.push_back(&listener); }
-  void remove(state::AppliedListener& listener) { std::erase(listeners_, &listener); }
+  void add(state::AppliedListener& listener);
+  void remove(state::AppliedListener& listener);
   // Sets the function that is called, at the end of an iteration of the event loop, for each group
   // whose role, leader or configuration has changed. Changes are queued until an observer is set.
   void set_observer(UniqueFunction<void(GroupId)> observer) { observer_ = std::move(observer); }
   // A node that starts with an empty data directory learns from its peers how many groups and
   // partitions the cluster has. This registers a function to be called then. The functions are
   // called in the order of registration. To unregister, pass the same `owner` to forget_size().
-  void on_size(const void* owner, UniqueFunction<void()> changed) {
-    size_listeners_.emplace_back(owner, std::move(changed));
-  }
-  void forget_size(const void* owner) {
-    std::erase_if(size_listeners_, [owner](const auto& each) { return each.first == owner; });
-  }
+  void on_size(const void* owner, UniqueFunction<void()> changed);
+  void forget_size(const void* owner);
 
   void note_applied(GroupId id) {
     if (!listeners_.empty()) {

@@ -488,4 +488,13 @@ void Requests::on_call(NodeId from, std::string_view bytes, rpc::Calls::Answer a
   }
 }
 
+void ApplyNotifier::promise(GroupId group, NodeId peer) {
+  if (!std::exchange(is_listening_, true)) {
+    listeners_.add(*this);
+  }
+  promised_[group].insert(peer);
+}
+
+void ApplyNotifier::expect(GroupId group) { expected_.insert(group); }
+
 }  // namespace quorate::node

@@ -55,14 +55,9 @@ class ApplyNotifier final : private state::AppliedListener {
   ApplyNotifier(ApplyListeners& listeners, Send send)
       : listeners_(listeners), send_(std::move(send)) {}
 
-  void promise(GroupId group, NodeId peer) {
-    if (!std::exchange(is_listening_, true)) {
-      listeners_.add(*this);
-    }
-    promised_[group].insert(peer);
-  }
+  void promise(GroupId group, NodeId peer);
 
-  void expect(GroupId group) { expected_.insert(group); }
+  void expect(GroupId group);
   void on_notification(GroupId group) {
     if (expected_.contains(group)) {
       listeners_.note_applied(group);

@@ -155,4 +155,6 @@ std::optional<StalenessBound> ReadIndexQueue::freshness(Index applied) const {
   return proven_;
 }
 
+void ReadIndexQueue::add(WaitingRead read) { waiting_.push_back(std::move(read)); }
+
 }  // namespace quorate::node

@@ -45,7 +45,7 @@ class ReadIndexQueue {
   // do not overlap.
   static constexpr Duration kOverlapAfter = Duration::millis(10);
 
-  void add(WaitingRead read) { waiting_.push_back(std::move(read)); }
+  void add(WaitingRead read);
   [[nodiscard]] size_t pending() const;
 
   // A bounded-staleness read is served at once if the replica has a recent enough read index. This

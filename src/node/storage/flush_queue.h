@@ -47,33 +47,19 @@ class FlushQueue {
   };
 
   // Makes a group wait for the next flush, after which everything now in the WAL is durable.
-  void add(const WaitingGroup& waiting) { next_.groups.push_back(waiting); }
+  void add(const WaitingGroup& waiting);
   // Like add() above, and also takes over the messages in `after`, which may only be sent once the
   // flush is complete.
-  void add(WaitingGroup waiting, std::vector<raft::Message>& after) {
-    waiting.messages = after.size();
-    add(waiting);
-    std::move(after.begin(), after.end(), std::back_inserter(next_.messages));
-    after.clear();
-  }
+  void add(WaitingGroup waiting, std::vector<raft::Message>& after);
   // Records the start of a flush, which covers all groups that are waiting now.
   // REQUIRES: no flush is in progress, and clear() was called after the previous flush.
-  void begin(Instant now) {
-    ASSERT(!is_under_way(), "only one flush may run at a time");
-    ASSERT(covered_.groups.empty() && covered_.messages.empty());
-    began_ = now;
-    std::swap(covered_, next_);
-  }
+  void begin(Instant now);
   void end() {
     ASSERT(is_under_way());
     began_.reset();
   }
   // Clears the groups and messages of the completed flush, but keeps their memory for reuse.
-  void clear() {
-    ASSERT(!is_under_way());
-    covered_.groups.clear();
-    covered_.messages.clear();
-  }
+  void clear();
 
   [[nodiscard]] const Flush& covered() const { return covered_; }
   [[nodiscard]] bool is_under_way() const { return began_.has_value(); }
@@ -113,14 +99,7 @@ class FlushTimes {
   }
   // Returns the median duration of the last kSamples flushes, so that a few stalls do not count.
   // Returns zero if there were fewer flushes than that within kWindow.
-  [[nodiscard]] Duration typical(Instant now) const {
-    if (samples_[next_].at == Instant::never() || now - samples_[next_].at > kWindow) {
-      return {};
-    }
-    std::array<LatencySample, kSamples> sorted = samples_;
-    std::ranges::nth_element(sorted, sorted.begin() + kSamples / 2, {}, &LatencySample::took);
-    return std::max(sorted[kSamples / 2].took, Duration::micros(1));
-  }
+  [[nodiscard]] Duration typical(Instant now) const;
 
  private:
   struct LatencySample {

@@ -188,4 +188,10 @@ void GroupLog::on_unreadable(Index index, const Status& status, Instant now) {
   }
 }
 
+void GroupLog::put_back(raft::Entry entry) { replay_.push_back(std::move(entry)); }
+
+void GroupLog::add_reads(std::span<const raft::LogRead> reads) {
+  reads_.insert(reads_.end(), reads.begin(), reads.end());
+}
+
 }  // namespace quorate::node

@@ -57,9 +57,7 @@ class GroupLog {
   void raise_commit(Index commit) { commit_ = std::max(commit_, commit); }
 
   // ---- reading for followers --------------------------------------------------------------------
-  void add_reads(std::span<const raft::LogRead> reads) {
-    reads_.insert(reads_.end(), reads.begin(), reads.end());
-  }
+  void add_reads(std::span<const raft::LogRead> reads);
   [[nodiscard]] bool has_reads() const { return !reads_.empty(); }
   void answer_reads(Instant now);
 
@@ -78,7 +76,7 @@ class GroupLog {
   [[nodiscard]] raft::Entry extract_entry(const raft::Entry& entry);
   // Applying an entry may be interrupted so that other groups can run. This stores such an entry,
   // so that find() returns it again.
-  void put_back(raft::Entry entry) { replay_.push_back(std::move(entry)); }
+  void put_back(raft::Entry entry);
   void drop_replay() { replay_.clear(); }
 
   // ---- reading for backups ----------------------------------------------------------------------

@@ -82,4 +82,6 @@ uint64_t LogRetention::live_bytes_of(GroupId group) const {
   return bytes - std::min(bytes, found->second.bytes);
 }
 
+void LogRetention::forget(GroupId group) { groups_.erase(group); }
+
 }  // namespace quorate::node

@@ -36,7 +36,7 @@ class LogRetention {
   // its term is `term`.
   void release(GroupId group, Index index, Term term);
   // Must be called when the group's log was removed, or replaced by a snapshot from its leader.
-  void forget(GroupId group) { groups_.erase(group); }
+  void forget(GroupId group);
   // Sets the positions of the log readers, and compacts the entries that none of them needs. If
   // more than `bytes_max` bytes are still retained, it also drops the oldest entries of the groups
   // that retain the most. Returns the groups in which unread entries were dropped since the last

@@ -374,4 +374,6 @@ uint64_t SnapshotBacklog::write_rate_max(Instant now) const {
   return bytes_per_second_ / (2 * behind_.size());
 }
 
+void Storage::note(std::string text) { notes_.push_back(std::move(text)); }
+
 }  // namespace quorate::node

@@ -158,7 +158,7 @@ class Storage {
   void on_flush_postponed(const Status& why);
   void on_flushed() { is_flush_postponed_ = false; }
   // Records something unusual about this start, for the operator.
-  void note(std::string text) { notes_.push_back(std::move(text)); }
+  void note(std::string text);
 
   [[nodiscard]] const Identity& identity() const { return identity_; }
   [[nodiscard]] wal::Wal& wal() const { return *wal_; }
