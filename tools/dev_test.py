@@ -2,6 +2,7 @@
 """Tests ./dev and its tools in a small repository. Ninja is real; the other programs are stubs."""
 import os
 import pathlib
+import re
 import shutil
 import signal
 import subprocess
@@ -13,7 +14,8 @@ import build
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 COPIED = ("dev", ".ci/run", "CMakePresets.json", "tools/packages.txt", "tools/build.py",
-          "tools/soak.py", "tools/summary.py")
+          "tools/soak.py", "tools/summary.py", "tools/pending", "tools/tidy/layers.py",
+          "tools/tidy/tree.py", "ARCHITECTURE.md", "test/quick.txt")
 TIMEOUT = 120  # seconds; only a test that fails waits that long
 
 # A target X waits while the file X.hold exists, and fails if X.broken exists.
@@ -31,9 +33,12 @@ rule compile
   description = Building CXX object $out
 build quorate: compile
 build quorate-bench: compile
+build quorate-dev: compile
 build quorate-sim: compile
 build quorate-stream: compile
 build service_queue_test: compile
+build base_test raft_test wal_test rpc_test state_test redis_test kv_test: phony
+build benches: phony quorate-bench
 build tests: phony quorate quorate-sim quorate-stream service_queue_test
 build build.ninja: phony
 """
@@ -60,6 +65,8 @@ PROGRAMS = {
     "bin/apt-get": 'echo "apt-get $*" >>"$TREE/calls"',
     "bin/apt-cache": APT_CACHE,
     "bin/id": "echo 0",
+    # Finds no header and no library, unless the file `headers` exists.
+    "bin/c++": '[ -e "$TREE/headers" ] && echo "$TREE/headers"',
     "bin/clang-format-14": 'echo "$@"',
     "bin/cmake": 'echo "cmake $*" >>"$TREE/calls"; cp "$TREE/rules" "build/$2/build.ninja"',
     "bin/ctest": 'echo "ctest $*" >>"$TREE/calls"',
@@ -90,7 +97,7 @@ class Tree(unittest.TestCase):
         self.addCleanup(folder.cleanup)
         self.root = pathlib.Path(folder.name).resolve()
         for name in COPIED:
-            (self.root / name).parent.mkdir(exist_ok=True)
+            (self.root / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, self.root / name)
         for name, text in PROGRAMS.items():
             self.script(name, text)
@@ -119,6 +126,16 @@ class Tree(unittest.TestCase):
     def script(self, name, text):
         self.write(name, f"#!/bin/sh\n{text}\n")
         (self.root / name).chmod(0o755)
+
+    def hide(self, *programs):
+        """Replaces PATH by a folder that has all its programs except these."""
+        folder = self.root / "fewer"
+        folder.mkdir()
+        found = {path.name: path for place in reversed(self.environment["PATH"].split(":"))
+                 for path in pathlib.Path(place).glob("*")}
+        for name in found.keys() - programs:
+            (folder / name).symlink_to(found[name])
+        self.environment["PATH"] = str(folder)
 
     def call(self, *words):
         done = subprocess.run(words, cwd=self.root, env=self.environment, stdout=subprocess.PIPE,
@@ -187,21 +204,36 @@ class Setup(Tree):
         self.assertEqual((code, self.read("calls")), (1, "apt-get update -q\n"))
         self.assertRegex(output, "(?s)libboost1.81-dev or libboost1.83-dev.*podman run")
 
-    def test_a_system_without_apt_is_pointed_to_the_container(self):
-        (self.root / "few").mkdir()
-        for name in ("bash", "dirname", "readlink"):
-            (self.root / "few" / name).symlink_to(shutil.which(name))
-        self.environment["PATH"] = self.root / "few"
-        code, output = self.call("./dev", "up")
+    def test_a_system_without_apt_builds_if_it_has_the_libraries(self):
+        self.hide("apt-get", "apt-cache", "dpkg-query")
+        code, output = self.call("./dev", "build")
         self.assertEqual(code, 1)
-        self.assertRegex(output, "(?s)no apt-get.*podman run")
+        self.assertRegex(output, "(?s)no apt-get.*libzstd-dev.*podman run")
+        self.write("headers")
+        self.assertEqual(self.call("./dev", "build")[0], 0)
+
+    def test_missing_optional_tools_are_a_warning_without_root(self):
+        self.write("missing", "mold\nccache\nredis-tools\ncurl\n")
+        self.script("bin/id", "echo 1000")
+        self.hide("sudo", "mold", "ccache", "redis-cli", "curl")
+        code, output = self.call("./dev", "build")
+        self.assertEqual(code, 0, output)
+        self.assertIn("warning: continuing without ccache curl mold redis-tools", output)
+        self.assertEqual(self.call("./dev", "setup", "optional")[0], 1)
+
+    def test_the_installation_of_optional_tools_is_attempted_once(self):
+        self.write("missing", "mold\n")
+        self.hide("mold")
+        for _ in range(2):
+            self.assertEqual(self.call("./dev", "build")[0], 0)
+        self.assertEqual(self.read("calls").count("=300 mold\n"), 1)
 
 
 class Build(Tree):
     def test_the_server_needs_only_the_packages_of_the_build(self):
-        self.write("missing", "cmake\nlibrdkafka-dev\nspin\npython3-venv\n")
+        self.write("missing", "libssl-dev\nlibrdkafka-dev\nspin\npython3-venv\n")
         self.assertEqual(self.call("./dev", "build")[0], 0)
-        self.assertRegex(self.read("calls"), r"apt-get install .*=300 cmake\n")
+        self.assertRegex(self.read("calls"), r"apt-get install .*=300 libssl-dev\n")
 
     def test_build_reconfigures_only_after_a_change_and_keeps_duckdb(self):
         for words in ([], [], ["stream"], []):
@@ -235,12 +267,52 @@ class Build(Tree):
                          "dev: building quorate: 10% (1 of 2), about 90 s left")
         self.assertIn("about 80 s left", progress.text(now=20))
 
+    def test_the_speed_of_an_earlier_build_gives_an_estimate_at_once(self):
+        progress = build.Progress("quorate", {"large": 90}, now=0, speed=2)
+        self.assertIn("about 45 s left", progress.text(now=0))
+
 
 class Up(Tree):
-    def test_the_stream_engine_is_built_after_the_cluster_has_started(self):
+    def test_the_other_programs_are_built_after_the_cluster_has_started(self):
         self.start("up", "./dev", "up")
-        self.wait(lambda: "the stream engine is ready" in self.read("up"))
-        self.assertRegex(self.read("calls"), "(?s)quorate dev --nodes 3.*built quorate-stream")
+        self.wait(lambda: "quorate-bench is ready" in self.read("up"))
+        self.assertRegex(self.read("calls"),
+                         "(?s)quorate-dev dev --nodes 3.*built quorate\n.*built quorate-stream")
+
+    def test_an_existing_quorate_runs_the_cluster(self):
+        self.assertEqual(self.call("./dev", "build")[0], 0)
+        self.start("up", "./dev", "up")
+        self.wait(lambda: " dev --nodes 3" in self.read("calls"))
+        self.assertNotIn("quorate-dev", self.read("calls"))
+
+    def start_pending_command(self):
+        self.write("quorate.hold")
+        self.write("build/release/dev.speed", "1000")
+        up = self.start("up", "./dev", "up")
+        self.pid_of("quorate")
+        command = self.start("command", "build/release/quorate", "kv", "get", "a")
+        self.wait(lambda: re.search("(?s)not built yet.*about .* left", self.read("command")))
+        return up, command
+
+    def test_a_command_that_is_not_built_shows_the_remaining_time_and_then_runs(self):
+        _, command = self.start_pending_command()
+        self.assertEqual(self.call("build/release/quorate", "help")[0], 2)
+        (self.root / "quorate.hold").unlink()
+        self.assertEqual(command.wait(TIMEOUT), 0)
+        self.assertIn("quorate kv get a\n", self.read("calls"))
+
+    def test_a_waiting_command_fails_if_its_build_fails(self):
+        _, command = self.start_pending_command()
+        self.write("quorate.broken")
+        (self.root / "quorate.hold").unlink()
+        self.assertEqual(command.wait(TIMEOUT), 2)
+        self.assertIn("could not be built", self.read("command"))
+
+    def test_a_waiting_command_fails_if_the_cluster_is_killed(self):
+        up, command = self.start_pending_command()
+        up.kill()
+        self.assertEqual(command.wait(TIMEOUT), 2)
+        self.assertIn("its build has stopped", self.read("command"))
 
     def test_the_cluster_survives_a_failed_build_of_the_stream_engine(self):
         self.write("quorate-stream.broken")
@@ -264,7 +336,7 @@ class Up(Tree):
         self.assertEqual(self.call("./dev", "sim", "--list")[0], 0)
         self.wait(lambda: not is_running(compiler))
         (self.root / "quorate-stream.hold").unlink()
-        self.wait(lambda: "the stream engine is ready" in self.read("up"))
+        self.wait(lambda: "quorate-stream is ready" in self.read("up"))
 
 
 class Gate(Tree):
@@ -276,16 +348,33 @@ class Gate(Tree):
         self.assertEqual((built, first), ("built service_queue_test", second))
         self.assertRegex(first, r"^ctest .* -R \^service_queue\[\.\].* -LE soak$")
 
-    def test_ci_counts_the_tests_of_all_steps(self):
+    def test_the_quick_tests_end_with_their_count_and_name_the_rest(self):
         code, output = self.call("./dev", "test")
-        self.assertEqual((code, output.splitlines()[-1]), (0, "3 passed, 0 failed"))
+        self.assertEqual(code, 0)
+        self.assertRegex(output, r"\./dev test --all runs the rest.*\n4 passed, 0 failed\n$")
+        self.assertIn(" test/streams/", self.read("calls"))
+        self.assertNotIn("built service_queue_test", self.read("calls"))
+
+    def test_each_quick_test_exists(self):
+        for entry in re.sub("#.*", "", self.read("test/quick.txt")).split():
+            path, _, name = entry.partition("::")
+            self.assertIn(f"def {name}(" if name else "def test_", (ROOT / path).read_text(), entry)
+
+    def test_a_failed_download_of_duckdb_skips_the_streams_but_fails_ci(self):
+        self.script("programs/stream/duckdb/fetch", "exit 1")
+        code, output = self.call("./dev", "test")
+        self.assertEqual(code, 0, output)
+        self.assertIn("streams were NOT tested", output.partition("==== summary")[2])
+        self.assertIn(" test/redis/", self.read("calls"))
+        self.assertNotIn("stream", self.read("calls"))
+        self.assertEqual(self.call("./dev", "test", "--all")[0], 1)
 
     def test_the_last_lines_name_each_failure_and_nothing_is_retried(self):
         self.write("quorate.xml", FAILED)
         self.write("quorate.out")
         self.write("quorate-sim.out", "FAILED seed 7 plan locks: two holders\n")
         self.script("bin/npm", 'mkdir -p node_modules; [ "$1" != run ]')
-        code, output = self.call("./dev", "ci")
+        code, output = self.call("./dev", "test", "--all")
         self.assertEqual((code, output.splitlines()[-4:]), (1, [
             "FAILED unit: a.bad", "FAILED web", "FAILED simulator: seed 7 plan locks: two holders",
             "4 passed, 3 failed"]))
@@ -296,13 +385,13 @@ class Gate(Tree):
         self.write("quorate.doubtful")
         self.assertEqual(self.call("./dev", "build")[0], 0)
         (self.root / "build/release/quorate").unlink()
-        code, output = self.call("./dev", "ci")
+        code, output = self.call("./dev", "test", "--all")
         self.assertEqual(code, 1)
         self.assertIn("the compiler has printed warnings", output)
 
     def test_no_test_runs_after_a_failed_build(self):
         self.write("quorate-sim.broken")
-        code, output = self.call("./dev", "ci")
+        code, output = self.call("./dev", "test", "--all")
         self.assertEqual((code, output.splitlines()[-2:]),
                          (1, ["FAILED build", "0 passed, 1 failed"]))
 
