@@ -431,12 +431,26 @@ Status SnapshotInstaller::begin_restore(const raft::SnapshotMeta& meta) {
 void SnapshotInstaller::step() {
   ASSERT(reader_ != nullptr);
   ASSERT(state_.is_rebuilding(), "a partly restored machine must not be readable");
+  auto next_step = lifetime_.guard([this] {
+    if (reader_ != nullptr) {
+      step();
+    }
+  });
   Result<std::string> piece = reader_->read(offset_, context_.options.snapshot_step_bytes);
   if (!piece.ok()) {
     // If the same snapshot was received again, the new copy has replaced the file that is being
     // read. So reopen the file and start over.
-    if (++attempts_ < kRestoreAttempts && begin_restore(meta_).ok()) {
-      return;
+    if (++attempts_ < kRestoreAttempts) {
+      const Status begun = begin_restore(meta_);
+      if (begun.ok()) {
+        return;
+      }
+      if (begun.reason() == Reason::kOutOfDescriptors) {
+        --attempts_;  // the file has not been reopened
+        context_.retries.note("snapshot_read", begun);
+        context_.timer.start(context_.clock.now() + env::kOpenRetryPause, std::move(next_step));
+        return;
+      }
     }
     storage_.fail(
         piece.status().saying("a snapshot that is being installed cannot be "
@@ -460,23 +474,20 @@ void SnapshotInstaller::step() {
     finish(taken);
     return;
   }
-  context_.timer.defer(lifetime_.guard([this] {
-    if (busy()) {
-      step();
-    }
-  }));
+  context_.timer.defer(std::move(next_step));
 }
 
 // Completes the installation of a snapshot. If `restored` is an error, the snapshot must come from
 // a newer release, because its checksum was correct. In that case the replica halts, but still
 // stores the log after the snapshot.
 void SnapshotInstaller::finish(const Status& restored) {
-  ASSERT(stamp_bytes_.size() == kStampBytes, "the snapshot ends before its timestamp");
+  // A snapshot that ends within its timestamp has no state, so the machine has rejected it.
+  const Stamp stamp = stamp_bytes_.size() == kStampBytes ? Reader(stamp_bytes_).stamp() : Stamp();
   reader_.reset();
   state_.set_rebuilding(busy());
   storage_.snapshots().prune(log_.id());
   attempts_ = 0;
-  owner_.on_restored(meta_, Reader(stamp_bytes_).stamp(), restored);
+  owner_.on_restored(meta_, stamp, restored);
 }
 
 }  // namespace quorate::node

@@ -142,8 +142,8 @@ class SnapshotInstaller : private SnapshotJob {
   [[nodiscard]] bool goes_on(const raft::SnapshotWrite& first);
   void stored(const raft::SnapshotWrite& write, const Status& status);
   void finish_store(const raft::SnapshotWrite& last);
-  // Returns false if the snapshot no longer exists.
   void install(const raft::SnapshotMeta& meta);
+  // Fails, and changes nothing, if the snapshot cannot be opened or is not the newest one.
   [[nodiscard]] Status begin_restore(const raft::SnapshotMeta& meta);
   void step();
   // Ends the restore. `restored` is an error if the state machine could not load the snapshot.
