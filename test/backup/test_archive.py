@@ -304,7 +304,7 @@ def test_an_archive_removes_data_older_than_its_retention_period(source, directo
     assert refused.returncode == 1 and b"begins" in refused.stderr, refused
 
 
-def test_an_intact_base_backup_is_not_removed_for_a_damaged_one(source, directory, tmp_path):
+def test_retention_keeps_an_older_base_backup_if_the_newest_is_damaged(source, directory, tmp_path):
     archive = tmp_path / "archive"
     value = os.urandom(500_000).hex()  # so that the damage is in data, which a start does not read
     with http_to(source) as http:

@@ -403,7 +403,7 @@ def test_a_node_without_a_replica_forwards_a_backup_and_a_restore(directory, tmp
             assert contents(target) == expected
 
 
-def test_the_clients_of_an_emptied_cluster_detect_its_restore(directory, tmp_path):
+def test_a_restore_wakes_blocked_clients_and_disconnects_subscribers(directory, tmp_path):
     path = str(tmp_path / "all.qb")
     with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
         client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30, retry=None)
@@ -470,7 +470,7 @@ def test_a_restore_does_not_count_expired_keys_as_stored(directory, tmp_path, op
         assert json.loads(done.stdout)["expired"] == 2
 
 
-def test_the_latest_possible_expiry_of_a_field_is_not_shifted(directory, tmp_path):
+def test_a_restore_with_shifted_ttls_keeps_a_maximal_field_expiry_unchanged(directory, tmp_path):
     path, latest = str(tmp_path / "all.qb"), 2**46 - 1
     with Cluster(directory, count=1, settings={"cluster.partitions": 1}) as cluster:
         client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30)
@@ -498,7 +498,7 @@ class Interfering(Proxy):
 
 
 @pytest.mark.parametrize("is_cut_off", [False, True])
-def test_a_key_that_is_evicted_during_a_restore_does_not_remain(directory, tmp_path, is_cut_off):
+def test_a_restore_fails_if_a_partly_restored_key_is_evicted(directory, tmp_path, is_cut_off):
     path, pushes = str(tmp_path / "all.qb"), []
     with Cluster(directory, count=1) as cluster:
         client = redis.Redis(port=cluster.start().nodes[1].resp, socket_timeout=30)
@@ -541,7 +541,8 @@ def test_a_slow_restore_shows_its_progress(source):
         assert b"reading the backup: 2.0 MB\n" in restore.communicate()[1]
 
 
-def test_a_misspelt_command_is_not_the_name_of_a_backup(source, tmp_path, monkeypatch):
+def test_a_misspelt_backup_subcommand_gets_a_suggestion_and_writes_no_file(
+        source, tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     done = run(source, "backup", "verfy")
     assert done.returncode == 2 and b"did you mean verify?" in done.stderr, done

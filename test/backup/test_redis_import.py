@@ -55,7 +55,7 @@ def following(cluster, port, *flags):
             process.kill()
 
 
-def test_an_extra_key_in_quorate_is_a_difference_until_a_mirror_deletes_it(ours, tmp_path):
+def test_an_import_reports_keys_missing_from_redis_and_mirror_mode_deletes_them(ours, tmp_path):
     port = ours.nodes[1].resp
     with real_redis(tmp_path, "--databases", "4") as old:
         url = f"redis://127.0.0.1:{old}"
@@ -82,7 +82,7 @@ def test_a_database_is_not_imported_into_itself(ours):
     assert done.returncode == 0 and list(everything(port)) == [(0, b"jobs"), (1, b"jobs")], done
 
 
-def test_the_mirror_of_one_database_keeps_the_libraries_of_the_keyspace(ours, tmp_path):
+def test_mirroring_one_database_does_not_delete_function_libraries(ours, tmp_path):
     send(ours.nodes[1].resp, ("FUNCTION", "LOAD", LIBRARY))
     with real_redis(tmp_path) as old:
         done = run(ours, "kv", "import", f"redis://127.0.0.1:{old}", "--keyspace", "db3",
@@ -90,7 +90,7 @@ def test_the_mirror_of_one_database_keeps_the_libraries_of_the_keyspace(ours, tm
     assert done.returncode == 0 and send(ours.nodes[1].resp, "FUNCTION LIST") != [[]], done
 
 
-def test_a_key_that_quorate_drops_after_its_comparison_is_a_difference(ours, tmp_path):
+def test_a_continuous_import_fails_if_a_copied_key_is_deleted_from_the_target(ours, tmp_path):
     with real_redis(tmp_path) as old:
         send(old, "MSET kept 1 evicted 1", "SELECT 1", "SET other 1")
         with following(ours, old) as finish:
@@ -111,7 +111,7 @@ def test_all_databases_move_into_one_keyspace(ours, tmp_path):
         1, b"OK", b"0", b"OK", b"15"]
 
 
-def test_the_mirror_of_one_master_keeps_the_keys_of_the_other_masters(ours, tmp_path):
+def test_mirroring_one_redis_cluster_shard_keeps_the_keys_of_other_shards(ours, tmp_path):
     with real_redis(tmp_path, "--cluster-enabled", "yes", "--cluster-port", str(free_port()),
                     "--cluster-require-full-coverage", "no") as old:
         send(old, "CLUSTER ADDSLOTSRANGE 0 8191")

@@ -195,7 +195,7 @@ def test_an_import_overwrites_only_on_request_and_reports_skipped_keys(ours, tmp
         assert run(ours, "kv", "get", "heavy").stdout == (large + b"\n") * 6
 
 
-def test_an_import_finds_a_writer_that_was_not_stopped(ours, tmp_path):
+def test_an_import_fails_if_a_source_key_changes_while_it_is_copied(ours, tmp_path):
     with real_redis(tmp_path) as old, writing(old, lambda n: [("HINCRBY", "busy", "n", 1)]):
         wait_for(lambda: send(old, "EXISTS busy") == [1])
 
@@ -233,7 +233,7 @@ def test_one_database_moves_into_a_keyspace_by_tls_and_with_a_password(ours, tmp
 
 # ---- HTTP, the command line, Python --------------------------------------------------------------
 
-def test_every_type_is_read_page_by_page(ours):
+def test_each_collection_type_can_be_read_in_pages_over_http(ours):
     numbers = [str(n) for n in range(2_100)]
     send(ours.nodes[1].resp, "SELECT 7", ("RPUSH", "list", *numbers), ("SADD", "set", *numbers),
          ("HSET", "hash", *(word for n in numbers for word in (n, "v"))),
@@ -255,7 +255,7 @@ def test_every_type_is_read_page_by_page(ours):
         assert http.get("/v1/kv/raw?keyspace=db7").json()["elements"] == [{"value_base64": "/w=="}]
 
 
-def test_a_collection_never_looks_like_a_string(ours):
+def test_string_apis_report_the_type_and_size_of_a_collection_but_no_value(ours):
     with quorate.Client(f"127.0.0.1:{ours.nodes[1].http}") as client:
         changes = client.watch("jobs")
         assert next(changes).kind == "ready"
@@ -271,7 +271,7 @@ def test_a_collection_never_looks_like_a_string(ours):
     assert run(ours, "cache", "get", "default", "jobs").returncode == 1
 
 
-def test_json_lines_leave_out_no_database_and_keep_each_expiry_exact(ours, tmp_path):
+def test_a_json_export_reports_omitted_databases_and_preserves_expiry_times(ours, tmp_path):
     port, end = ours.nodes[1].resp, 200_000_000_000_123
     send(port, f"SET a 1 PXAT {end}", "SELECT 3", "SET b 2")
     assert b"db3 has keys too" in run(ours, "kv", "export").stderr
@@ -281,7 +281,7 @@ def test_json_lines_leave_out_no_database_and_keep_each_expiry_exact(ours, tmp_p
     assert send(port, "PEXPIRETIME a") == [end]
 
 
-def test_databases_are_keyspaces_that_are_listed_if_they_have_keys(ours):
+def test_a_redis_database_is_listed_as_a_keyspace_once_it_has_keys(ours):
     def listed():
         with http_to(ours) as http:
             return [each["name"] for each in http.get("/v1/keyspaces").json()["keyspaces"]
@@ -296,7 +296,8 @@ def test_databases_are_keyspaces_that_are_listed_if_they_have_keys(ours):
     assert run(ours, "cache", "ls").returncode == 0
 
 
-def test_the_command_route_allows_only_permitted_copy_commands(directory, tmp_path):
+def test_the_http_commands_endpoint_refuses_unsupported_or_unauthorized_commands(
+        directory, tmp_path):
     token = tmp_path / "root.token"
     token.write_text("r" * 48)
     token.chmod(0o600)
@@ -372,7 +373,7 @@ def busy_step(n):
             ("PUBLISH", "{w}news", n)]
 
 
-def test_backups_and_archives_restore_the_redis_data_of_their_time(directory, tmp_path):
+def test_data_backed_up_under_load_matches_redis_after_the_same_commands(directory, tmp_path):
     archive, file = tmp_path / "archive", tmp_path / "one.qb"
     with Cluster(f"{directory}/source", count=1, settings=STEADY) as source:
         port = source.start().nodes[1].resp
@@ -489,7 +490,7 @@ def test_a_transaction_at_a_quota_is_done_whole_or_not_at_all(directory):
         assert 5 < refused < 45
 
 
-def test_a_transaction_does_not_delete_a_value_that_it_cannot_return(ours):
+def test_a_transaction_with_an_oversized_reply_fails_and_deletes_nothing(ours):
     port = ours.nodes[1].resp
     send(port, *[("RPUSH", "buffer", "x" * (1 << 20))] * 16)
     replies = run_all(port, [line.encode().split() for line in (

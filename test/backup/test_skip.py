@@ -183,7 +183,7 @@ def test_a_node_refuses_to_start_with_a_mistyped_skip_file(directory, keep):
         keep(cluster)
 
 
-def test_a_backup_can_end_before_a_command_that_cannot_be_skipped(directory, keep):
+def test_a_backup_can_save_the_state_before_an_unskippable_crashing_command(directory, keep):
     def backup(before):
         return run(cluster, "backup", f"{directory}/rescue.qb", "--before", before)
 
@@ -256,7 +256,7 @@ def test_a_backup_cannot_end_before_a_command_that_another_replica_applies(three
     assert done.returncode == 0 and done.stderr.count(b"was not asked") == 2, done
 
 
-def test_the_meta_group_and_a_data_group_can_be_rescued_together(three, directory):
+def test_a_backup_succeeds_when_commands_crash_both_the_meta_and_a_data_group(three, directory):
     nodes = list(three.nodes.values())
     three.wait_settled()
     assert run(three, "keyspace", "create", "late").returncode == 0

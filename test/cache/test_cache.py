@@ -51,7 +51,7 @@ def test_every_node_returns_the_newest_value(shared):
     assert hits[0] > 0, "two of three nodes do not lead the group, and read from their memory"
 
 
-def test_a_write_by_another_protocol_is_seen(shared):
+def test_a_redis_write_is_visible_in_the_cache_of_every_node(shared):
     node = next(iter(shared.nodes.values()))
     with redis.Redis(port=node.resp) as client, cache_of(shared) as cache:
         each = caches_of_each_node(shared)
@@ -85,7 +85,7 @@ def test_a_stock_redis_client_can_use_the_cache_commands(shared):
             assert client.execute_command("CACHE.DELETE", "default", "a", "b", "r", "none") == 3
 
 
-def test_a_pipeline_waits_for_the_settings_that_it_changes(shared):
+def test_a_pipeline_can_create_a_cache_region_and_use_it_at_once(shared):
     for number, node in shared.nodes.items():
         region = f"piped{number}"
         with redis.Redis(port=node.resp) as client:
@@ -96,7 +96,7 @@ def test_a_pipeline_waits_for_the_settings_that_it_changes(shared):
             assert pipeline.execute() == [b"OK", b"OK", b"value"]
 
 
-def test_a_version_is_not_valid_for_a_key_that_was_created_again(shared):
+def test_compare_and_swap_with_an_old_version_fails_after_the_key_is_recreated(shared):
     with cache_of(shared) as cache:
         version = cache.put("again", "1")
         cache.delete("again")
@@ -186,7 +186,7 @@ def test_a_value_loaded_before_a_delete_is_not_stored(shared):
         assert cache.get("raced") == b"2"
 
 
-def test_a_region_has_settings_that_every_node_follows(shared):
+def test_the_size_limit_of_a_cache_region_applies_on_every_node(shared):
     with cache_of(shared, "small") as cache:
         assert cache.configure(entries_max=10, eviction="lru", ttl="1h")
         assert not cache.configure(entries_max=5)
@@ -218,7 +218,7 @@ def test_statistics_are_per_region_and_per_node(shared):
         assert sum(node["messages"] for node in unread.stats()["nodes"]) == 0
 
 
-def test_the_command_line_reads_and_writes(shared):
+def test_the_cli_puts_gets_and_deletes_a_cached_value(shared):
     assert quorate_cache(shared, "put", "default", "shell", "hello").stdout == "stored\n"
     assert quorate_cache(shared, "get", "default", "shell").stdout == "hello"
     told = quorate_cache(shared, "info", "default").stdout
@@ -311,7 +311,7 @@ def test_no_node_returns_an_old_value_while_leaders_die(tmp_path):
         assert watched.stale == []
 
 
-def test_a_load_continues_when_the_node_of_the_client_dies(tmp_path):
+def test_a_read_through_load_succeeds_after_the_connected_node_is_killed(tmp_path):
     with Cluster(tmp_path / "cluster", settings=STEADY) as cluster:
         cluster.start().wait_settled()
         with cache_of(cluster) as cache:

@@ -96,7 +96,7 @@ def test_a_region_without_a_backing_store_is_coherent_on_all_nodes(shared):
     assert len(states) == len(each) and all(modified == 0 for modified, _ in states)
 
 
-def test_a_repeated_write_is_done_once(shared):
+def test_a_write_retried_with_the_same_idempotency_key_is_applied_once(shared):
     region(shared, "once", backing="none")
     region(shared, "once-later", write_back="1s")
     nodes = [node.client() for node in shared.nodes.values()]
@@ -124,7 +124,7 @@ def test_a_retry_at_a_new_leader_does_not_bring_back_an_overwritten_value(tmp_pa
         assert retry.json()["error"]["reason"] == "forgotten"
 
 
-def test_a_failover_loses_unbacked_values_but_revives_no_old_ones(tmp_path):
+def test_a_cache_without_a_backing_store_returns_no_stale_value_after_a_failover(tmp_path):
     with Cluster(tmp_path / "cluster") as cluster:
         cluster.start().wait_settled()
         region(cluster, "plain", backing="none")
@@ -199,7 +199,7 @@ def test_an_oversized_value_in_the_backing_redis_fails_no_other_call(shared, ser
     assert cache.get("too long") == b"short"
 
 
-def test_a_database_that_the_redis_server_does_not_have_is_not_replaced_by_another(shared, server):
+def test_a_cache_write_fails_if_the_backing_redis_database_does_not_exist(shared, server):
     region(shared, "nowhere", backing="redis", redis=f"redis://127.0.0.1:{server.port}/99")
     with quorate.Cache("nowhere", nodes_of(shared), timeout=3) as cache:
         with pytest.raises(quorate.Error, match="out of range"):

@@ -62,7 +62,7 @@ def test_python_and_cpp_clients_share_a_barrier_of_the_same_name(cluster):
     assert sorted([mine, int(said)]) == [0, 1]
 
 
-def test_lock_call_accepts_only_known_commands_for_its_own_cluster(cluster):
+def test_the_lock_call_command_refuses_bad_arguments_and_a_wrong_cluster_id(cluster):
     node = cluster.nodes[1]
     identity = node.status()["cluster"].encode()
     claim = '{"owner":"a","locks":[{"name":"x"}]}'

@@ -79,7 +79,7 @@ def test_the_async_client_reads_and_writes_keys(shared):
     run(work())
 
 
-def test_tasks_share_a_client_also_if_some_are_cancelled(shared):
+def test_a_cancelled_call_does_not_pass_its_response_to_another_task(shared):
     """The response to a cancelled call must not be delivered to the next call."""
     async def work():
         async with connect(shared) as db:
@@ -209,7 +209,7 @@ def test_a_lock_that_is_granted_to_a_cancelled_task_is_released(shared):
     run(work())
 
 
-def test_a_lock_session_keeps_tasks_from_sharing_its_locks(shared):
+def test_a_lock_session_refuses_a_second_asyncio_task_while_a_lock_is_held(shared):
     async def work():
         async with aio.LockSession(nodes_of(shared), timeout=30) as session:
             refused = asyncio.Event()

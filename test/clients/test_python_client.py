@@ -146,7 +146,7 @@ def test_a_watch_delivers_each_change_once_while_nodes_die(cluster):
     assert seen == [str(number).encode() for number in range(60)] + [b"end"]
 
 
-def test_counters_count_once_while_leaders_are_killed(cluster):
+def test_each_increment_is_applied_once_while_nodes_are_killed(cluster):
     with connect(cluster) as db:
         for number in range(1, 61):
             if number % 20 == 0:
@@ -344,7 +344,7 @@ def test_a_released_lock_cannot_be_used_as_a_fence(shared):
         assert db.get("fences/l").text == "in time"
 
 
-def test_a_lock_session_keeps_threads_from_sharing_its_locks(shared):
+def test_a_lock_session_refuses_a_second_thread_while_a_lock_is_held(shared):
     """The cluster would treat both threads as one owner, and locks are reentrant."""
     with quorate.LockSession(nodes_of(shared), timeout=30) as session:
         inside, refused = [], threading.Event()
@@ -371,7 +371,7 @@ def test_an_unreachable_cluster_raises_unavailable():
             db.put("k", "v")
 
 
-def test_no_response_sends_a_password_to_another_address():
+def test_the_client_does_not_follow_a_redirect_to_an_unknown_address():
     other = socket.create_server(("127.0.0.1", 0))
     other.setblocking(False)
     node = socket.create_server(("127.0.0.1", 0))

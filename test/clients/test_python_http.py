@@ -24,7 +24,7 @@ RESPONSES = [
 
 
 @pytest.mark.parametrize("data, status, body", RESPONSES)
-def test_a_response_may_come_in_any_pieces(data, status, body):
+def test_a_response_is_parsed_correctly_however_its_bytes_are_split(data, status, body):
     for size in range(1, len(data) + 1):
         reader = Reader()
         pieces = [data[at:at + size] for at in range(0, len(data), size)]
@@ -58,7 +58,7 @@ def test_a_response_that_ends_early_is_refused():
                 reader.feed(b"")
 
 
-def test_a_stream_gives_whole_lines():
+def test_json_lines_split_across_http_chunks_are_reassembled():
     lines = Lines()
     assert lines.feed(CHUNKED + b'8\r\n{"a":1}\n\r\n4\r\n{"a"\r\n') == [{"a": 1}]
     assert lines.feed(b'6\r\n:2}\n\n\n\r\n') == [{"a": 2}]

@@ -124,7 +124,7 @@ def accepted(function, use):
     return found
 
 
-def test_each_method_refuses_wrong_numbers_and_a_string_for_a_list(nodes, twin, opened, finish):
+def test_each_client_method_refuses_invalid_number_and_list_arguments(nodes, twin, opened, finish):
     db, tasks = opened(twin.Client(nodes)), opened(twin.Tasks(nodes))
     queue, session = opened(twin.Queue("q", nodes)), opened(twin.LockSession(nodes))
     finish(queue.send_many(["1"] * 30))
@@ -175,7 +175,8 @@ def test_a_short_duration_is_not_rounded_down_to_zero():
         types.duration(-0.0001)
 
 
-def test_a_missing_keyspace_is_not_a_missing_key(nodes, twin, opened, finish):
+def test_a_missing_keyspace_raises_not_found_but_a_missing_key_does_not(
+        nodes, twin, opened, finish):
     def reads(name):
         db, cache = opened(twin.Client(nodes, keyspace=name)), opened(twin.Cache(name, nodes))
         return [db.get, db.exists, db.persist, db.elements, db.delete, cache.get, cache.get_item,
@@ -188,7 +189,8 @@ def test_a_missing_keyspace_is_not_a_missing_key(nodes, twin, opened, finish):
             finish(read("missing"))
 
 
-def test_a_read_of_the_wrong_type_has_a_reason(single, nodes, twin, opened, finish):
+def test_reading_a_key_as_another_type_raises_a_wrong_type_error(
+        single, nodes, twin, opened, finish):
     with redis.Redis(port=single.nodes[1].resp) as client:
         client.set("string", "1")
         client.sadd("set", "1")
@@ -199,7 +201,7 @@ def test_a_read_of_the_wrong_type_has_a_reason(single, nodes, twin, opened, fini
         assert caught.value.reason == "wrong_type"
 
 
-def test_a_refused_connection_has_a_reason(twin, opened, finish):
+def test_a_refused_connection_raises_a_cannot_connect_error(twin, opened, finish):
     with socket.socket() as reserved:  # it does not listen, and no server can take its port
         reserved.bind(("127.0.0.1", 0))
         db = opened(twin.Client([f"127.0.0.1:{reserved.getsockname()[1]}"], timeout=0.2))
@@ -224,7 +226,7 @@ def test_a_request_that_is_too_large_is_refused(nodes, twin, opened, finish):
             finish(write())
 
 
-def test_the_limits_of_a_request_are_those_of_the_server():
+def test_client_and_server_have_the_same_request_size_limits():
     limits = (pathlib.Path(__file__).resolve().parents[2] / "src/base/limits.h").read_text()
     assert re.search(rf"kRequestBytesMax = {calls.BODY_BYTES_MAX >> 20} \* 1024 \* 1024;", limits)
     assert re.search(rf"kHttpHeaderBytesMax = {calls.PATH_BYTES_MAX >> 10} \* 1024;", limits)

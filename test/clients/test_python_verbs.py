@@ -194,7 +194,7 @@ def test_the_client_covers_every_route_that_is_not_explicitly_exempt(single, mon
     assert sorted(missing.difference(*excused.values())) == []
 
 
-def test_collections_of_redis_are_read(single):
+def test_the_python_client_returns_the_elements_of_each_redis_collection_type(single):
     with redis.Redis(port=single.nodes[1].resp, db=1) as writer:
         writer.rpush("list", b"\xff", *range(2500))
         writer.sadd("set", "a")
@@ -213,7 +213,7 @@ def test_collections_of_redis_are_read(single):
         assert db.delete_many(item.key for item in db.scan()) == 6
 
 
-def test_writes_of_many_keys_are_fenced(single):
+def test_multi_key_writes_with_a_stale_fencing_token_are_refused(single):
     with quorate.Client(nodes_of(single)) as db, quorate.LockSession(nodes_of(single)) as session:
         with session.acquire("fence") as held:
             old = held.fence

@@ -490,7 +490,7 @@ def test_a_node_survives_an_expensive_request_with_bounded_memory(directory, kin
 
 @pytest.mark.unsanitized
 @pytest.mark.parametrize("words", [("KV.GET", "big"), ("LRANGE", "list", "0", "-1")])
-def test_clients_that_read_nothing_share_one_limit_for_their_responses(directory, words):
+def test_memory_stays_bounded_when_many_clients_do_not_read_their_responses(directory, words):
     with Cluster(directory, count=1) as made, contextlib.ExitStack() as stack:
         node = made.start().nodes[1]
         assert resp(node, ("SET", "big", "x" * BIG)) == b"+OK\r\n"
@@ -511,7 +511,7 @@ def test_clients_that_read_nothing_share_one_limit_for_their_responses(directory
         assert resp(node, ("PING",)) == b"+PONG\r\n"
 
 
-def test_a_pipeline_may_copy_more_than_a_transaction(steady):
+def test_transaction_size_limits_do_not_apply_to_a_forwarded_pipeline(steady):
     """A forwarded pipeline travels as one transaction, but must not get its limits."""
     assert resp(steady.running()[0], ("SET", "{t}big", "x" * BIG)) == b"+OK\r\n"
     copies = [("COPY", "{t}big", f"{{t}}{at}", "REPLACE") for at in range(14)]
@@ -546,7 +546,7 @@ def test_a_node_low_on_memory_refuses_only_writes_that_add_data(directory, keep)
         keep(made)
 
 
-def test_watchers_share_the_bytes_of_a_large_change(directory):
+def test_a_large_value_is_not_copied_for_each_watcher(directory):
     with Cluster(directory, count=1) as cluster:
         node = cluster.start().nodes[1]
         node.client().insist("PUT", KEY, b"")
@@ -565,7 +565,7 @@ def test_watchers_share_the_bytes_of_a_large_change(directory):
 
 
 @pytest.mark.unsanitized
-def test_http_watchers_share_the_bytes_of_a_large_change(directory):
+def test_a_large_value_is_not_copied_for_each_http_watcher(directory):
     with Cluster(directory, count=1) as cluster, contextlib.ExitStack() as stack:
         node = cluster.start().nodes[1]
         links = [stack.enter_context(watch_lines(node)) for _ in range(100)]

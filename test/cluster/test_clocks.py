@@ -52,7 +52,7 @@ def repeat_all(node, keys):
 
 @pytest.mark.parametrize("count", [1, 3])
 @pytest.mark.parametrize("ahead", [HOUR, -HOUR, 24 * HOUR])
-def test_nothing_is_done_twice_by_nodes_that_start_with_a_wrong_clock(start, count, ahead):
+def test_retries_are_deduplicated_after_a_restart_with_wrong_clocks(start, count, ahead):
     cluster, of = start(count)
     cluster.start()
     once = [1] * 16

@@ -77,7 +77,7 @@ def test_a_registered_worker_outlives_the_leader(cluster):
     leader.start()
 
 
-def test_a_task_counts_once_if_its_worker_is_wrongly_presumed_dead(steady):
+def test_only_the_result_of_the_newest_attempt_of_a_task_is_recorded(steady):
     """A result belongs to an attempt, and only the newest attempt counts."""
     client = steady.running()[0].client(30)
     attempts = []

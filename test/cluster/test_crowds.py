@@ -438,7 +438,7 @@ def a_large_transaction_that_a_monitor_sees_escaped(api):
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_a_node_stays_responsive_under_each_mass_load(directory, keep, name):
+def test_a_node_stays_responsive_in_each_high_load_scenario(directory, keep, name):
     settings = {**STEADY, "cluster.partitions": 1, "storage.sync": "never"}
     with Cluster(directory, count=1, settings=settings) as cluster:
         node = cluster.start().nodes[1]
@@ -482,7 +482,7 @@ def test_an_idle_connection_keeps_no_memory_of_its_largest_command(directory, ke
     assert kept < len(request)
 
 
-def test_replicas_refuse_the_same_commands_of_a_full_entry(directory, keep):
+def test_replicas_stay_identical_when_commands_are_refused_as_overloaded(directory, keep):
     with Cluster(directory, settings={**STEADY, "cluster.partitions": 1}) as cluster:
         api = Api(cluster.start().leader())
         with contextlib.closing(api.link):
@@ -500,7 +500,7 @@ def test_replicas_refuse_the_same_commands_of_a_full_entry(directory, keep):
 
 
 @pytest.mark.unsanitized
-def test_followers_with_less_cpu_take_over_in_time(directory, keep):
+def test_flow_control_keeps_failover_fast_when_followers_are_slow(directory, keep):
     with Cluster(directory, settings={**STEADY, "cluster.partitions": 1}) as cluster:
         cluster.start()
         time.sleep(3)  # the leaders are being balanced

@@ -132,7 +132,7 @@ def test_the_equivalents_of_a_flush_are_audited(node):
         "resp cache.invalidate default", "resp function|flush default"]
 
 
-def test_a_transaction_is_not_logged_with_a_database_that_it_has_left(node):
+def test_the_audit_log_omits_the_old_database_after_select_in_a_transaction(node):
     client = connect(node, token_of(node, "selects", "--grant", "writer:kv:"))
     client.execute_command("SELECT", 3)
     client.pipeline().execute_command("SELECT", 5).flushdb().execute()

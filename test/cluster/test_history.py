@@ -89,7 +89,7 @@ def real_register(seed, count, clients=6):
 
 
 @pytest.mark.parametrize("seed", range(20))
-def test_a_real_register_history_passes_and_fails_with_one_wrong_response(seed):
+def test_the_checker_accepts_a_valid_history_and_rejects_it_with_a_stale_read_added(seed):
     operations = real_register(seed, 150)
     assert linearizable(operations)
     last = max(o.end for o in operations if o.end != UNKNOWN)

@@ -105,14 +105,14 @@ def test_a_long_command_is_reported_with_its_client(three):
     assert links_down(own) == before, "a long command must not break the links between nodes"
 
 
-def test_the_leader_names_a_long_script_and_its_client_at_another_node(three):
+def test_the_leader_logs_a_slow_forwarded_script_with_its_client_address(three):
     leader = three.leader()
     with sent(three.followers()[0], b'EVAL "while true do end" 0\r\n') as address:
         wait_for_line(three, leader, f"client={address} ")
     assert " long_command group=1 command=eval " in leader.log_text()
 
 
-def test_the_status_and_a_metric_say_why_writes_wait(three):
+def test_status_and_metrics_report_the_cause_of_a_write_stall(three):
     leader, follower = three.leader(), three.followers()[0]
     warning = f"Writes are slow on node {leader.number}: they wait for a running script (script)."
     with sent(leader, b'EVAL "while true do end" 0\r\n' * 3):
@@ -122,7 +122,7 @@ def test_the_status_and_a_metric_say_why_writes_wait(three):
 
 
 @pytest.mark.soak
-def test_the_http_client_of_a_long_command_is_named(directory):
+def test_a_slow_http_command_is_logged_with_its_client_address(directory):
     def look():
         # The node runs only a third of the time, so the command is long on a fast machine too.
         node.resume()
@@ -394,7 +394,7 @@ def test_pipelined_reads_of_the_local_replica_do_not_block_other_clients(directo
         keep(cluster)
 
 
-def test_heartbeats_that_time_out_behind_a_long_command_keep_their_lease(directory, keep):
+def test_lease_renewals_delayed_by_a_slow_script_still_keep_the_lease_alive(directory, keep):
     with Cluster(directory, count=1, settings={**ONE_PARTITION, "cluster.groups": 1}) as cluster:
         node = cluster.start().nodes[1]
         http = node.client(30)
@@ -467,8 +467,8 @@ def test_a_node_stays_ready_after_a_wait_for_a_lock_has_timed_out(directory, kee
 
 @pytest.mark.parametrize("role, scripts", [("writer", "different"), ("writer", "equal"),
                                            ("reader", "different")])
-def test_script_timeouts_make_a_node_unready_only_for_writers(directory, tmp_path, keep, role,
-                                                              scripts):
+def test_timeouts_caused_by_a_read_only_users_own_scripts_leave_the_node_ready(
+        directory, tmp_path, keep, role, scripts):
     with Cluster(directory, count=1, settings={**STEADY, **secured(tmp_path)}) as cluster:
         node = cluster.nodes[1]
         node.start()
@@ -495,7 +495,8 @@ def test_script_timeouts_make_a_node_unready_only_for_writers(directory, tmp_pat
         keep(cluster)
 
 
-def test_a_readers_script_that_other_users_delay_makes_a_node_unready(directory, tmp_path, keep):
+def test_a_node_is_not_ready_after_a_script_times_out_behind_other_users_scripts(
+        directory, tmp_path, keep):
     with Cluster(directory, count=1, settings={**STEADY, **secured(tmp_path)}) as cluster:
         node = cluster.nodes[1]
         node.start()

@@ -37,7 +37,7 @@ def remove(cluster, number):
     wait_removed(cluster, number)
 
 
-def test_a_node_is_added_under_load_and_gets_its_share(cluster):
+def test_a_node_added_under_load_receives_replicas_and_no_write_is_lost(cluster):
     with Load(cluster) as load:
         load.wait_acknowledged(50)
         cluster.join(4)
@@ -132,7 +132,7 @@ def test_a_node_whose_directory_is_lost_is_replaced(cluster):
     load.verify()
 
 
-def test_a_node_whose_directory_is_lost_is_rebuilt_under_its_own_number(cluster):
+def test_a_wiped_node_recovers_with_the_same_node_id(cluster):
     with Load(cluster) as load:
         load.wait_acknowledged(100)
         lost = cluster.followers()[0]
@@ -183,7 +183,7 @@ def test_a_join_is_not_reported_as_an_outage(directory):
         assert longest < 20  # allows for an election on a busy machine
 
 
-def test_a_node_that_has_joined_knows_its_cluster_when_it_starts_again(directory, keep):
+def test_a_joined_node_remembers_its_cluster_id_across_restarts(directory, keep):
     with Cluster(directory, settings={"cluster.id": 77}) as cluster:
         cluster.start()
         cluster.settings = {}

@@ -103,7 +103,7 @@ def reads_served(cluster):
 
 
 @pytest.mark.parametrize("number", [1, 2])
-def test_clients_that_wait_are_woken_by_the_change_and_cause_few_reads(pair, number):
+def test_blocked_clients_wake_promptly_without_frequent_polling(pair, number):
     def is_prompt(calls):
         # The first round is not aligned with the polling interval.
         seconds_until_woken(pool, *calls)

@@ -122,7 +122,7 @@ def metric(node, name):
     return int(re.search(rf"^{name} (\d+)$", page, re.M)[1])
 
 
-def test_a_full_queue_is_refused_and_stops_neither_keys_nor_locks(directory):
+def test_a_queue_at_the_memory_limit_refuses_messages_while_keys_and_locks_work(directory):
     with Cluster(directory, count=1, settings={"memory.state_max": "32MiB"}) as cluster:
         node = cluster.start().nodes[1]
         client = node.client(60)

@@ -106,7 +106,7 @@ def runs(pid):
         return False
 
 
-def test_clients_need_not_know_which_process_they_reach(directory):
+def test_metrics_scans_and_client_ids_are_consistent_across_processes_on_one_port(directory):
     with Cluster(directory, settings={"processes": 2}) as cluster:
         start_machines(cluster, 2)
         node = cluster.nodes[1]
@@ -189,7 +189,7 @@ def test_client_kill_and_unblock_reach_the_other_processes(directory):
         node.kill()
 
 
-def test_client_kill_takes_an_id_from_the_list_of_another_node(cluster):
+def test_client_kill_closes_a_connection_on_another_node_by_its_id(cluster):
     with redis.Redis(port=cluster.nodes[1].resp, socket_timeout=60) as admin:
         other = redis.Connection(port=cluster.nodes[2].resp, socket_timeout=60)
         assert admin.client_kill_filter(_id=2 * 10**10 + ask(other, "CLIENT", "ID")) == 1
@@ -272,7 +272,7 @@ def test_the_certificate_and_token_of_a_machine_serve_all_its_processes(director
         cluster.wait(look)
 
 
-def test_no_port_is_shared_with_another_server(directory):
+def test_a_node_refuses_to_start_if_another_server_listens_on_its_port(directory):
     with Cluster(directory, count=1, settings={"processes": 2}) as cluster:
         node = cluster.nodes[1]
         with socket.create_server(("127.0.0.1", node.resp), reuse_port=True):

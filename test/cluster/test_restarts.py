@@ -27,7 +27,7 @@ def test_a_rolling_restart_under_load_loses_no_write(cluster, rounds):
     load.verify()
 
 
-def test_a_graceful_stop_loses_nothing_and_ends_with_0(cluster):
+def test_a_graceful_stop_loses_no_write_and_exits_with_0(cluster):
     with Load(cluster) as load:
         load.wait_acknowledged(100)
         for node in cluster.nodes.values():
@@ -119,7 +119,7 @@ class OneMachine(Network):
         return Network.host(1)
 
 
-def test_a_node_that_began_alone_is_rebuilt_by_those_that_joined_later(directory):
+def test_a_wiped_bootstrap_node_recovers_its_data_from_the_other_nodes(directory):
     """Its configuration still declares it the first node of a new cluster."""
     with OneMachine() as machine, Cluster(directory, count=1, network=machine) as cluster:
         cluster.start()

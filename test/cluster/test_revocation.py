@@ -78,7 +78,8 @@ def rest_of(link, last=b"the connection is closed"):
 
 
 @pytest.mark.parametrize("grants", [None, ELSEWHERE], ids=["deleted", "restricted"])
-def test_commands_behind_a_blocking_one_run_with_the_current_rights(node, stack, grants):
+def test_commands_pipelined_after_blpop_are_refused_if_access_is_revoked_meanwhile(
+        node, stack, grants):
     root = redis.Redis(port=node.resp, password=ROOT)
     root.set("key", "secret")
     set_grants(node, ADMIN)
@@ -308,7 +309,7 @@ def test_a_node_with_a_halted_meta_group_does_nothing_for_a_deleted_user(directo
     keep(cluster)
 
 
-def test_the_root_token_saves_the_data_of_a_node_that_cannot_confirm_its_users(directory, tmp_path):
+def test_the_root_token_can_back_up_a_node_that_has_no_quorum(directory, tmp_path):
     with Cluster(directory, settings=secured(tmp_path)) as cluster:
         left, *_ = nodes = list(cluster.nodes.values())
         for node in nodes:
@@ -324,7 +325,7 @@ def test_the_root_token_saves_the_data_of_a_node_that_cannot_confirm_its_users(d
                                             capture_output=True, check=False).returncode or "")
 
 
-def test_a_slow_blocking_read_waits_even_if_its_user_may_not_write(node):
+def test_a_read_only_user_can_block_in_xread_on_thousands_of_streams(node):
     """Such a command is too long for a query, so the leader executes it speculatively."""
     set_grants(node, [{"rights": ["read"]}])
     reader = redis.Redis(port=node.resp, username="ann", password=PASSWORD, socket_timeout=60)

@@ -372,7 +372,7 @@ def test_access_control_admits_only_authorized_users(directory, root_token):
 
 
 @pytest.mark.parametrize("change", ["removed", "password", "grants"])
-def test_open_connections_lose_the_rights_of_their_user(directory, root_token, change):
+def test_revoking_a_users_rights_affects_its_open_connections(directory, root_token, change):
     settings = {"access.control": True, "access.root_token_file": str(root_token)}
     root = bearer("r" * 48)
     with Cluster(directory, count=1, settings=settings) as cluster:

@@ -50,7 +50,7 @@ def curl(shared):
                                    ["help", "kv"], ["kv", "--help"], ["help", "cluster"],
                                    ["kv", "help", "put"], ["certs", "node", "--help"],
                                    ["bench", "core", "--help"]])
-def test_help_is_on_standard_output_and_no_error(words):
+def test_help_goes_to_stdout_and_exits_with_0(words):
     done = run(*words)
     assert (done.returncode, done.stderr) == (0, b"")
     assert b"quorate" in done.stdout.lower()
@@ -66,7 +66,7 @@ def test_help_names_every_command():
 @pytest.mark.parametrize("words", [[], ["frobnicate"], ["kv"], ["kv", "frobnicate"], ["kv", "get"],
                                    ["kv", "get", "k", "--frobnicate"], ["server", "--frobnicate"],
                                    ["dev", "--nodes", "many"]])
-def test_wrong_usage_says_what_to_do_and_ends_with_2(words):
+def test_a_usage_error_goes_to_stderr_and_exits_with_2(words):
     done = run(*words)
     assert (done.returncode, done.stdout) == (2, b"")
     assert done.stderr
@@ -84,7 +84,7 @@ def test_kv_puts_gets_and_deletes_a_key(kv):
     assert kv("get", "greeting").returncode == 1
 
 
-def test_kv_keeps_every_byte(kv):
+def test_a_binary_value_round_trips_through_kv_put_and_get(kv):
     value = bytes(range(256)) * 40
     assert kv("put", "bytes", "-", stdin=value).returncode == 0
     assert kv("get", "bytes").stdout == value
@@ -105,7 +105,7 @@ def test_using_the_redis_port_for_http_is_reported_at_once(shared):
     assert b"waiting" not in done.stderr
 
 
-def test_a_command_that_reads_the_terminal_says_so(kv, shared):
+def test_kv_put_prints_a_hint_when_it_reads_the_value_from_a_terminal(kv, shared):
     terminal, typed = os.openpty()
     os.write(terminal, b"by hand\n\x04")
     done = subprocess.run([BINARY, "kv", "put", "typed", "--node",
@@ -117,14 +117,14 @@ def test_a_command_that_reads_the_terminal_says_so(kv, shared):
     assert kv("get", "typed").stdout == b"by hand\n"
 
 
-def test_a_queue_shows_its_settings_as_they_are_set(shared):
+def test_queue_info_prints_the_configured_settings(shared):
     node = f"127.0.0.1:{shared.nodes[1].http}"
     assert run("queue", "set", "shown", "--lease", "5m", "--node", node).returncode == 0
     text = run("queue", "info", "shown", "--node", node).stdout.decode()
     assert re.search(r"^lease +5 min$", text, re.M) and re.search(r"^ttl +none$", text, re.M)
 
 
-def test_every_keyspace_is_a_region_of_the_cache(shared):
+def test_cache_ls_lists_every_keyspace_as_a_cache_region(shared):
     node = "--node", f"127.0.0.1:{shared.nodes[1].http}"
     assert run("keyspace", "create", "plain", *node).returncode == 0
     assert run("cache", "set", "tuned", "--ttl", "1m", *node).returncode == 0
@@ -269,7 +269,7 @@ def test_cluster_status_names_all_nodes(shared):
         assert f"127.0.0.1:{node.http}" in text
 
 
-def test_top_shows_every_node_and_what_it_does(shared):
+def test_the_top_command_shows_the_state_and_load_of_every_node(shared):
     ask = ["--node", f"127.0.0.1:{shared.nodes[1].http}", "--count", "1"]
     page = run("top", *ask).stdout.decode()
     assert "3 of 3 nodes respond" in page and page.count(" ready ") == 3
@@ -304,7 +304,7 @@ def test_curl_puts_on_one_node_and_gets_from_the_others(curl):
     assert b"404" in curl("/v1/kv/absent", "-o", "/dev/null", "-w", "%{http_code}")
 
 
-def test_curl_compares_and_swaps(curl):
+def test_a_conditional_put_with_curl_succeeds_only_if_its_condition_holds(curl):
     code = ["-o", "/dev/null", "-w", "%{http_code}"]
     assert curl("/v1/kv/cas?if_absent=true", "-X", "PUT", "-d", "1", *code) == b"200"
     assert curl("/v1/kv/cas?if_absent=true", "-X", "PUT", "-d", "2", *code) == b"409"
@@ -313,7 +313,7 @@ def test_curl_compares_and_swaps(curl):
     assert curl("/v1/kv/cas") == b"3"
 
 
-def test_a_retry_with_the_same_idempotency_key_counts_once(curl):
+def test_an_increment_retried_with_the_same_idempotency_key_is_applied_once(curl):
     for node in (1, 2, 3):
         answer = curl("/v1/kv/once/increment", "-X", "POST", "-H", "Idempotency-Key: k-1",
                       node=node)
@@ -333,7 +333,7 @@ def test_a_key_with_a_ttl_expires(curl, shared):
     shared.wait(lambda: "it lives on" if curl("/v1/kv/short") == b"x" else "")
 
 
-def test_the_description_of_the_api_is_json_and_names_every_path(curl):
+def test_the_openapi_document_has_the_main_paths_and_a_summary_per_operation(curl):
     api = json.loads(curl("/openapi.json"))
     assert api["openapi"].startswith("3.")
     for path in ["/v1/kv/{key}", "/cluster/status", "/healthz", "/readyz", "/metrics"]:
@@ -370,7 +370,7 @@ def test_metrics_omit_commands_that_were_never_called(curl):
     assert 'command="getex"' not in text
 
 
-def test_metrics_are_json_too(curl, shared):
+def test_metrics_are_available_as_json(curl, shared):
     port = str(shared.nodes[2].resp)
     for _ in range(3):
         subprocess.run(["redis-cli", "-p", port, "set", "k", "v"], capture_output=True, timeout=30,
@@ -420,7 +420,7 @@ def second(shared, **changes):
     return run("server", *[w for k, v in words.items() for w in (f"--{k}", v)])
 
 
-def test_dev_fresh_does_not_delete_the_data_of_a_running_cluster(tmp_path):
+def test_the_fresh_flag_refuses_to_delete_the_data_of_a_running_dev_cluster(tmp_path):
     node = tmp_path / "node1"
     node.mkdir()
     (node / "identity").write_text("dear")
@@ -438,7 +438,7 @@ def test_two_processes_on_one_data_directory_are_refused(shared):
     assert shared.nodes[1].running
 
 
-def test_a_port_in_use_is_named(shared, tmp_path):
+def test_the_startup_error_names_the_port_that_is_in_use(shared, tmp_path):
     port = f"127.0.0.1:{shared.nodes[1].http}"
     done = second(shared, data=str(tmp_path / "data"), **{"http-listen": port})
     assert done.returncode == 1
@@ -468,7 +468,7 @@ def until_it_says_where_to_look(process):
     return text
 
 
-def test_dev_prints_its_addresses_and_serves_requests(own_network, tmp_path):
+def test_a_dev_cluster_prints_its_addresses_and_serves_requests(own_network, tmp_path):
     process = subprocess.Popen(
         [*own_network, "setpriv", "--pdeathsig", "TERM", BINARY, "dev", "--nodes", "3", "--dir",
          str(tmp_path / "dev")],
@@ -496,7 +496,7 @@ def test_dev_prints_its_addresses_and_serves_requests(own_network, tmp_path):
         process.wait(30)
 
 
-def test_dev_restarts_with_its_previous_number_of_nodes(own_network, tmp_path):
+def test_a_dev_cluster_restarts_with_its_previous_number_of_nodes(own_network, tmp_path):
     def run(*words):
         """Runs `quorate dev` until it is ready, and returns its output."""
         with subprocess.Popen(

@@ -145,7 +145,7 @@ def test_a_worker_refuses_a_journal_of_a_later_format(single, tmp_path):
     assert done.returncode != 0 and "journal was written by a later release" in done.stderr
 
 
-def test_a_run_of_a_later_format_is_not_shown(tmp_path, monkeypatch):
+def test_saved_test_results_in_a_newer_format_are_refused(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path / "cache"))
     (tmp_path / "tests.txt").write_text("true\n")
     assert run("test", "list", "tests.txt", cwd=tmp_path).returncode == 0

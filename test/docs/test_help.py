@@ -151,7 +151,7 @@ def a_shell(tmp_path_factory):
             worker.kill()
 
 
-def test_every_topic_is_tested():
+def test_the_help_tests_cover_every_top_level_command():
     named = set(re.findall(r"^  ([a-z]+) ", help_of(), re.M))
     assert named == ELSEWHERE | set(TOPICS)
 
@@ -183,7 +183,7 @@ def wrong_examples(shell, path, lines):
 
 
 @pytest.mark.parametrize("topic", TOPICS)
-def test_every_example_shows_something(shell, topic):
+def test_each_help_page_has_examples_that_run_successfully(shell, topic):
     wrong = []
     for path, page in pages(topic).items():
         lines = examples(page)
@@ -193,7 +193,7 @@ def test_every_example_shows_something(shell, topic):
     assert not wrong, "\n".join(wrong)
 
 
-def test_bench_starts_the_program_beside_it_or_says_how_to_build_it(tmp_path):
+def test_the_bench_command_runs_the_benchmark_binary_or_says_how_to_build_it(tmp_path):
     """A stub script replaces quorate-bench."""
     shutil.copy(BINARY, tmp_path / "quorate")
     command = [tmp_path / "quorate", "bench", "kv", "--quick"]

@@ -150,7 +150,7 @@ def test_responses_match_their_schemas(directory):
     assert checked >= 15
 
 
-def test_the_description_of_keys_is_complete(directory):
+def test_the_openapi_schemas_list_all_fields_of_key_reads_and_comparisons(directory):
     def schema(part):
         return part["content"]["application/json"]["schema"]
     with Cluster(directory, count=1) as cluster:
@@ -173,7 +173,7 @@ def test_the_description_of_keys_is_complete(directory):
                 compare["items"]["properties"])
 
 
-def test_the_description_has_the_bounds_of_parameters(directory):
+def test_the_server_refuses_parameters_outside_their_openapi_bounds(directory):
     """The server rejects values outside the bounds of the schema."""
     wrong = {"consistency": "strong", "timeout": "soon", "ttl": "-1s", "limit": -1, "offset": -1,
              "when": "now", "format": "xml"}

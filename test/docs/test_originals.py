@@ -31,7 +31,7 @@ def output_of(*command, stdin="", **environment):
     return done.stdout
 
 
-def test_a_key_walks_through_the_mesi_states(shared):
+def test_the_mesi_example_prints_the_expected_cache_states(shared):
     nodes = ",".join(f"127.0.0.1:{node.http}" for node in shared.nodes.values())
     lines = output_of(sys.executable, "b_mesi_walk.py", "0", QUORATE_NODES=nodes).splitlines()
     assert ["".join(sorted(line.split()[-3:])) for line in lines] == [
@@ -39,7 +39,7 @@ def test_a_key_walks_through_the_mesi_states(shared):
 
 
 @pytest.mark.skipif(not LOCUST.exists(), reason="./dev pytest installs Locust")
-def test_no_request_of_locust_fails(shared):
+def test_the_locust_load_test_has_no_failed_requests(shared):
     routes = json.loads(output_of(
         LOCUST, "-f", "bc_locustfile.py", "--host", f"http://127.0.0.1:{shared.nodes[1].http}",
         "--headless", "--users", "20", "--spawn-rate", "20", "--run-time", "2s", "--stop-timeout",
@@ -47,7 +47,7 @@ def test_no_request_of_locust_fails(shared):
     assert routes and not any(route["num_failures"] for route in routes)
 
 
-def test_a_test_run_survives_its_coordinator(directory):
+def test_the_example_test_run_passes_although_its_coordinator_is_killed(directory):
     said = output_of("./d_test_run.sh", TMPDIR=directory)
     assert "killing their coordinator" in said and "20 passed" in said
 

@@ -31,7 +31,7 @@ def http(tmp_path_factory):
 
 
 @pytest.mark.parametrize("header", HEADERS)
-def test_no_route_ignores_a_header(http, header):
+def test_every_route_refuses_an_invalid_or_unsupported_option_header(http, header):
     value, part = HEADERS[header]
     ignoring = []
     paths = http.get("/openapi.json").json()["paths"]
@@ -48,7 +48,7 @@ def test_no_route_ignores_a_header(http, header):
     assert not ignoring
 
 
-def test_a_header_is_the_same_as_its_parameter(http):
+def test_a_ttl_header_is_applied_and_a_duplicate_keyspace_header_is_refused(http):
     assert http.put("/v1/caches/default/a", content="1", headers={"Quorate-Ttl": "1h"}).is_success
     assert http.get("/v1/kv/a?meta").json()["ttl_ms"] > 3_000_000
     twice = [("Quorate-Keyspace", "default"), ("Quorate-Keyspace", "db1")]

@@ -271,7 +271,7 @@ def test_the_command_line_reports_outcomes_by_exit_code(kv, tmp_path):
     assert kv("watch", "--after", "99:1", "--prefix", "cx").returncode == 1
 
 
-def test_a_range_deletion_continues_over_several_steps(kv, http):
+def test_delete_range_removes_all_keys_of_a_large_range(kv, http):
     for begin in range(0, 25_000, 5_000):
         items = [{"key": f"{{many}}{n}", "value": ""} for n in range(begin, begin + 5_000)]
         assert http.post("/v1/kv:put_many", json={"items": items}).status_code == 200
@@ -279,7 +279,7 @@ def test_a_range_deletion_continues_over_several_steps(kv, http):
     assert (done.stdout, done.stderr) == (b"25000 deleted\n", b"")
 
 
-def test_the_api_describes_every_route_of_keys(http):
+def test_the_openapi_document_lists_every_kv_route(http):
     paths = http.get("/openapi.json").json()["paths"]
     for verb in ["txn", "watch", "scan", "put_many", "get_many", "delete_many", "touch_many",
                  "delete_range", "rate_limit", "stats", "find", "indexes", "create_index",

@@ -68,7 +68,7 @@ def wait_ready(client, keyspace, within=60):
         time.sleep(0.05)
 
 
-def test_an_index_is_built_under_writes_and_answers_on_every_node(shared, http):
+def test_an_index_built_during_writes_gives_correct_results_on_every_node(shared, http):
     assert http.post("/v1/keyspaces", json={"name": "people", "partitions": 3}).status_code == 200
     ages = {f"p{number:05}": number % 90 for number in range(3_000)}
     put(http, "people", ages)
@@ -143,7 +143,7 @@ def test_a_unique_index_holds_over_a_failover_and_a_restart(shared, http):
     assert (again.status_code, again.json()["error"]["code"]) == (409, "already_exists")
 
 
-def test_values_that_are_not_unique_fail_a_unique_index(shared, http):
+def test_building_a_unique_index_fails_on_duplicate_values(shared, http):
     assert http.post("/v1/keyspaces", json={"name": "twice"}).status_code == 200
     put(http, "twice", {"a": 1, "b": 1})
     assert http.post("/v1/kv:create_index?keyspace=twice",
@@ -161,7 +161,7 @@ def test_values_that_are_not_unique_fail_a_unique_index(shared, http):
     assert listed.returncode == 0 and b"ready" not in listed.stdout
 
 
-def test_a_search_does_not_round_its_number(shared, http):
+def test_an_index_query_compares_numbers_at_full_precision(shared, http):
     numbers = [str(10**20), str(10**20 + 1), str(-2**63 - 1), "0.1", "0.10000000000000000001",
                "0.9868011474609375", "1.2345678901234567e-300"]
     assert http.post("/v1/keyspaces", json={"name": "exact"}).is_success

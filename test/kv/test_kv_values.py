@@ -42,7 +42,7 @@ def saved_by_metrics(cluster):
     return total
 
 
-def test_values_are_kept_compressed_and_read_as_they_were(shared, http):
+def test_large_values_are_stored_compressed_and_read_back_unchanged(shared, http):
     documents = {f"doc/{number}": document(number) for number in range(20)}
     for key, value in documents.items():
         assert http.put(f"/v1/kv/{key}", content=value).status_code == 200
@@ -66,7 +66,7 @@ def test_values_are_kept_compressed_and_read_as_they_were(shared, http):
     assert b"compressed from 512 bytes on" in changed.stdout, changed
 
 
-def test_bodies_travel_in_gzip(http):
+def test_http_requests_and_responses_can_be_gzip_compressed(http):
     value = document("gzip", 3000)
     packed = gzip.compress(value)
     put = http.put("/v1/kv/packed", content=packed, headers={"Content-Encoding": "gzip"})

@@ -237,7 +237,8 @@ def size_of(key, value):
 
 
 @cases(*WRITES)
-def test_all_observers_see_a_write(space, key, write, field, interface):
+def test_every_kind_of_write_updates_caches_watches_indexes_and_stats(
+        space, key, write, field, interface):
     space.db.put(key, write.before, ttl=3600)
     bytes_before = space.db.stats()["bytes"]
     with contextlib.ExitStack() as stack:
@@ -293,7 +294,8 @@ def test_a_move_that_a_unique_index_refuses_keeps_the_value(unique, key, interfa
 
 @pytest.mark.parametrize("command", ["GET", "KV.GET", "KV.MGET"])
 @pytest.mark.parametrize("interface", RESP_INTERFACES)
-def test_every_read_is_tracked(space, key, command, interface, monkeypatch):
+def test_every_read_command_registers_its_key_for_client_tracking(
+        space, key, command, interface, monkeypatch):
     space.db.put(key, OLD)
     with tracking(space) as (reader, invalidations):
         monkeypatch.setattr(space, "link", reader)
@@ -302,14 +304,14 @@ def test_every_read_is_tracked(space, key, command, interface, monkeypatch):
         assert invalidations.read_response()[2] == [key]
 
 
-def test_a_false_condition_does_not_undo_a_transaction(space, key):
+def test_a_failed_nx_write_does_not_abort_the_rest_of_its_transaction(space, key):
     first, refused, last = space.multi(["KV.PUT", key, "1", "NX"], ["KV.PUT", key, "5", "NX"],
                                        ["KV.INCR", key, 1])
     assert (first[:2], str(refused), last[:4]) == (
         ["version", 1], "EXISTS the key exists", ["value", 2, "version", 2])
 
 
-def test_the_revision_of_a_write_is_that_of_the_key_despite_notifications(space, key):
+def test_a_write_returns_the_keys_revision_when_notifications_are_enabled(space, key):
     subscriber = space.connect()
     ask(subscriber, "SUBSCRIBE", f"__keyspace@0__:{key}")
     revision = space.http(("POST", f"/{key}/increment?ttl=1h", None))["revision"]

@@ -107,7 +107,7 @@ def test_every_protocol_refuses_a_write_with_a_stale_fencing_token(shared):
             assert db.get(KEY).text == "x"
 
 
-def test_top_shows_who_holds_and_who_waits(shared):
+def test_the_top_command_counts_held_locks_and_waiters(shared):
     def told():
         looked = subprocess.run([BINARY, "top", "--count", "1", "--json", "--node",
                                  ",".join(nodes_of(shared))], capture_output=True, text=True,
@@ -156,7 +156,7 @@ def test_an_http_client_that_disconnects_leaves_the_wait_queue(shared):
     post(first, "/v1/locks/hung/release", {"owner": "a"})
 
 
-def test_a_request_repeated_at_another_node_takes_over_the_wait(shared):
+def test_an_acquire_repeated_at_another_node_replaces_the_waiting_request(shared):
     first, second, third = shared.nodes.values()
     assert post(first, "/v1/locks/again/acquire", {"owner": "a", "lease": "5m"}).ok
     answers = {}
@@ -449,7 +449,7 @@ def test_locks_of_other_owners_can_be_inspected_and_force_released(shared):
             a.info("see/x")
 
 
-def test_permits_that_were_taken_twice_are_not_lost_with_another_lock(shared):
+def test_a_session_keeps_its_semaphore_permits_when_its_lock_is_force_released(shared):
     told = threading.Event()
     with session(shared, lease=6, on_lost=told.set) as a:
         twice = [a.acquire_permits("py/pool", limit=4) for _ in range(2)]

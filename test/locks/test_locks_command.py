@@ -68,7 +68,7 @@ def test_a_command_runs_under_its_lock(shared, tmp_path):
     assert quorate_lock(shared, "ls", "cli/").stdout.count("\n") == 1, "all are given back"
 
 
-def test_a_wait_may_last_longer_than_the_limit_of_a_request(shared):
+def test_a_lock_wait_can_outlast_the_request_timeout(shared):
     for owner in "a", "b":
         taken = quorate_lock(shared, "acquire", "cli/long", "--shared", "--owner", owner,
                              "--lease", "5m")
@@ -226,7 +226,7 @@ def test_a_nested_command_with_more_locks_keeps_the_outer_token(shared):
     assert quorate_lock(shared, "ls", "cli/own/").stdout.count("exclusive") == 0
 
 
-def test_a_lock_is_upgraded_and_downgraded_by_hand(shared):
+def test_the_cli_upgrades_and_downgrades_a_lock(shared):
     for owner in ("ada", "bob"):
         assert quorate_lock(shared, "acquire", "cli/up", "--shared", "--owner",
                             owner).returncode == 0

@@ -66,7 +66,7 @@ def visit(session, resource, shared):
             resource.leave(held.token)
 
 
-def test_a_killed_leader_makes_no_second_holder(cluster, rounds):
+def test_mutual_exclusion_holds_while_leaders_are_killed(cluster, rounds):
     resource, stop, failures = Fenced(), threading.Event(), []
 
     def work(number):

@@ -49,7 +49,7 @@ def test_a_wait_goes_on_when_its_node_stops(cluster, verb):
         assert code == 0 and "token" in said, said
 
 
-def test_an_impossible_request_is_refused_at_once_although_a_node_is_down(cluster):
+def test_a_conflicting_semaphore_limit_is_refused_although_a_node_is_down(cluster):
     nodes = [f"127.0.0.1:{free_port()}", *nodes_of(cluster)]
     with quorate.LockSession(nodes[1:], lease=60) as holder:
         holder.acquire_permits("pool", limit=5)
@@ -73,7 +73,7 @@ class LateAnswers(Proxy):
         client.answer(response.status, answer)
 
 
-def test_a_command_that_is_ended_during_its_grant_holds_nothing(cluster):
+def test_sigterm_during_an_acquire_releases_the_lock_that_was_just_granted(cluster):
     """The owner stays alive in the outer command. The inner command tries to cancel for at most a
     second, which a slow cluster may miss. In that case the test tries again."""
     with quorate.LockSession(nodes_of(cluster), owner="outer", lease=60) as outer:

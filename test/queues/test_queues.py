@@ -243,7 +243,7 @@ class Load:
         assert set(self.done) == self.sent, sorted(self.sent ^ set(self.done))[:5]
 
 
-def test_killed_leaders_lose_no_message_and_mix_up_none(cluster, rounds):
+def test_no_message_is_lost_or_reordered_while_leaders_are_killed(cluster, rounds):
     with queue_of(cluster, "load", timeout=60) as queue:
         queue.send("0:0", key="0", id="0:0")
         group = int(cluster.running()[0].client(10).insist(
@@ -261,7 +261,7 @@ def test_killed_leaders_lose_no_message_and_mix_up_none(cluster, rounds):
     load.stop()
 
 
-def test_a_cluster_that_is_killed_whole_keeps_its_messages(cluster):
+def test_messages_survive_a_kill_of_all_nodes(cluster):
     with queue_of(cluster, "kept", timeout=60) as queue:
         queue.send_many([str(number) for number in range(500)])
         held = queue.receive(10, lease=600)

@@ -92,7 +92,7 @@ def test_a_pipeline_gives_correct_replies_through_any_node(shared):
         client.close()
 
 
-def test_connections_that_close_during_their_exec_harm_nobody(node):
+def test_a_node_survives_connections_that_are_killed_during_exec(node):
     """One client kills many connections while their transactions are in the log."""
     killer = plain(node)
     for turn in range(40):
@@ -320,7 +320,7 @@ def leader_besides(cluster, survivor):
 
 
 @pytest.mark.parametrize("kind", ["plain", "cluster"])
-def test_counting_goes_on_while_leaders_are_killed(cluster, rounds, kind):
+def test_counters_stay_correct_while_leaders_are_killed(cluster, rounds, kind):
     never = Retry(ConstantBackoff(0), 0)   # automatic retries could count an INCR twice
     survivor = cluster.nodes[1]
 

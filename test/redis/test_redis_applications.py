@@ -182,7 +182,7 @@ def test_scripts_and_functions_stay_in_their_keyspace(log_in):
         assert log_in("root").ask(command).startswith("-NOTBUSY")
 
 
-def test_a_script_may_use_valkeys_name_of_the_api(log_in):
+def test_a_lua_script_can_use_server_as_an_alias_of_redis(log_in):
     assert log_in("jobs").ask("""eval "return server.call('incr', 'n')" 0""") == 1
 
 
@@ -255,7 +255,7 @@ def test_declared_keyspaces_and_users_follow_the_configuration_file(tmp_path):
     ('[keyspace.jobs]\n[user.a]\npassword = "long enough"\ngrants = ["writer"]\nkeyspace = "job"',
      "the keyspace is not declared"),
     ('[user.a]\npassword_file = "/etc/passwd"\ngrants = []', "accessible to all users")])
-def test_a_wrong_declaration_stops_the_start(tmp_path, text, error):
+def test_a_node_refuses_to_start_with_an_invalid_declarations_file(tmp_path, text, error):
     flags = ["--declarations", private(tmp_path / "file", text), "--data", tmp_path / "data",
              "--access-control", "true", "--access-root-token-file",
              private(tmp_path / "token", TOKEN)]
@@ -267,7 +267,7 @@ def test_a_wrong_declaration_stops_the_start(tmp_path, text, error):
 
 # ---- the operator's commands ---------------------------------------------------------------------
 
-def test_a_writer_reads_settings_and_sees_only_its_own_clients(log_in):
+def test_a_non_admin_user_can_read_config_and_lists_only_its_own_connections(log_in):
     jobs = log_in("jobs", "client setname here")
     log_in("jobs", "client setname there", node=2)
     assert jobs.ask("config get databases") == ["databases", "16"]
@@ -336,7 +336,7 @@ def test_client_pause_blocks_the_writers_of_all_nodes(log_in):
     assert root.ask("client pause 100") == "OK" and reader.ask("get a") == "1"
 
 
-def test_a_pause_drops_the_command_of_a_client_that_has_left(log_in):
+def test_a_paused_write_is_discarded_if_its_client_disconnects(log_in):
     root, writer = log_in("root", "kv.use jobs"), log_in("jobs", "client setname impatient")
     assert root.ask("client pause 600000 write") == "OK"
     try:

@@ -201,7 +201,7 @@ def single(directory, keep):
         keep(made)
 
 
-def test_every_example_gets_past_the_parser(single):
+def test_the_sample_commands_used_for_attacks_have_valid_syntax(single):
     """The attacks ignore their replies, so they would not notice that they test nothing."""
     node = single.start().running()[0]
     probe = Connection(node.resp)
@@ -246,7 +246,7 @@ def requests_with_extreme_numbers(probe):
             yield from ([*words[:abs(arity)], option, number] for option in options if arity < 0)
 
 
-def test_no_argument_overflows(single):
+def test_extreme_numeric_arguments_do_not_crash_a_node(single):
     """Most overflows are only visible under UndefinedBehaviorSanitizer, which stops the node."""
     node = single.start().running()[0]
     probe = Connection(node.resp)
@@ -318,7 +318,7 @@ SEQUENCES = {
 
 @pytest.mark.soak
 @pytest.mark.parametrize("name", SEQUENCES)
-def test_no_request_blocks_the_loop_after_others_have_built_up_state(single, name):
+def test_requests_on_adversarial_data_stay_within_time_and_memory_limits(single, name):
     preparation, command = SEQUENCES[name]
     node = single.start().running()[0]
     probe = Connection(node.resp)
@@ -330,7 +330,7 @@ def test_no_request_blocks_the_loop_after_others_have_built_up_state(single, nam
 
 
 @pytest.mark.soak
-def test_wildcards_in_subscribed_patterns_cost_a_publisher_no_more_than_letters(single):
+def test_publish_is_about_as_fast_with_wildcard_patterns_as_with_literal_ones(single):
     node = single.start().running()[0]
     publish = encoded([[b"publish", b"c" * 60, b"message"]] * 20)
     seconds = {}

@@ -157,13 +157,13 @@ def expect_refusal(cluster, bomb, timed):
 
 
 @pytest.mark.parametrize("bomb", MEMORY_BOMBS)
-def test_a_request_for_gigabytes_is_refused(single, bomb, timed):
+def test_a_command_that_would_need_gigabytes_of_memory_is_refused(single, bomb, timed):
     expect_refusal(single, bomb, timed)
 
 
 @pytest.mark.soak
 @pytest.mark.parametrize("bomb", TIME_BOMBS)
-def test_a_request_for_hours_is_refused(single, bomb):
+def test_a_command_that_would_run_for_hours_is_refused(single, bomb):
     expect_refusal(single, bomb, timed=True)
 
 
@@ -181,7 +181,7 @@ def test_keys_that_were_chosen_to_collide_cost_no_more_than_others(single):
 
 
 @pytest.mark.unsanitized
-def test_all_replicas_refuse_alike_and_again_after_a_restart(three):
+def test_a_transaction_refused_as_too_expensive_stays_unapplied_after_a_restart(three):
     client = client_of(three.running()[0])
     client.set("t", "0" * 11_400)
     with pytest.raises(redis.ResponseError, match="TOOLARGE.*work"):

@@ -25,7 +25,7 @@ def test_expired_fields_are_removed_with_notifications(nodes):
 
 
 @pytest.mark.parametrize("number", [1, 2, 3])
-def test_noloop_hides_own_kv_commands(nodes, number):
+def test_noloop_tracking_sends_no_invalidation_for_a_clients_own_kv_commands(nodes, number):
     client, other = Connection(nodes[number].resp), Connection(nodes[1].resp)
     with client.socket, other.socket:
         client.ask("HELLO 3")
@@ -39,7 +39,7 @@ def test_noloop_hides_own_kv_commands(nodes, number):
 
 
 @pytest.mark.parametrize("number", [1, 2, 3])
-def test_noloop_hides_own_writes_but_not_the_expiry_of_a_field(nodes, number):
+def test_noloop_tracking_sends_an_invalidation_when_a_hash_field_expires(nodes, number):
     client, key = Connection(nodes[number].resp), f"tracked{number}"
     with client.socket:
         client.ask("HELLO 3")
@@ -51,7 +51,7 @@ def test_noloop_hides_own_writes_but_not_the_expiry_of_a_field(nodes, number):
         assert parsed(client.receive()) == [b"invalidate", [key.encode()]]
 
 
-def test_noloop_refuses_the_batches_that_it_cannot_hide(directory):
+def test_noloop_tracking_refuses_batch_writes_if_there_are_several_partitions(directory):
     with Cluster(directory, count=1, settings={"cluster.partitions": 2}) as cluster:
         client = Connection(cluster.start().nodes[1].resp)
         with client.socket:

@@ -68,7 +68,7 @@ def identity(port):
     return found
 
 
-def test_the_redis_port_with_one_partition_is_a_single_redis(shared, tmp_path):
+def test_a_node_with_one_partition_identifies_itself_as_standalone_redis(shared, tmp_path):
     with real(tmp_path, []) as theirs:
         for node in shared.nodes.values():
             assert identity(node.resp) == identity(theirs.resp)
@@ -76,7 +76,7 @@ def test_the_redis_port_with_one_partition_is_a_single_redis(shared, tmp_path):
 
 @pytest.mark.parametrize("settings", [{"cluster.partitions": 2},
                                       {"cluster.partitions": 1, "resp.cluster": True}])
-def test_several_partitions_or_the_setting_make_a_redis_cluster(directory, tmp_path, settings):
+def test_a_node_in_cluster_mode_identifies_itself_as_redis_cluster(directory, tmp_path, settings):
     lines = ["cluster-enabled yes", f"cluster-port {free_port()}"]
     with Cluster(directory, count=1, settings=settings) as ours, real(tmp_path, lines) as theirs:
         link = Link(theirs, "cluster addslotsrange 0 16383")
@@ -169,7 +169,7 @@ def test_one_address_with_tls_survives_the_loss_of_any_node(tmp_path, keep):
 
 
 @pytest.mark.parametrize("is_leader", [True, False])
-def test_a_node_without_a_majority_is_no_master(directory, keep, is_leader):
+def test_a_node_without_a_quorum_reports_its_role_as_replica(directory, keep, is_leader):
     with Cluster(directory, settings={"cluster.partitions": 1}) as cluster:
         cluster.start()
         last = cluster.leader() if is_leader else cluster.followers()[0]

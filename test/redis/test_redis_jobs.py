@@ -14,7 +14,7 @@ def test_rq_runs_plain_delayed_and_failing_jobs(directory, tmp_path):
         assert not complaint, complaint
 
 
-def test_a_popped_element_goes_back_if_the_client_leaves_before_it_has_arrived(directory):
+def test_blpop_puts_the_element_back_if_the_client_disconnects_mid_reply(directory):
     with Nodes(directory) as nodes, socket.socket() as worker:
         client = connect(nodes.ports[0])
         client.rpush("jobs", "arrives", "x" * 100_000)

@@ -64,7 +64,7 @@ def test_a_full_node_makes_the_others_refuse_writes_too(directory):
         cluster.wait(lambda: "" if reply_to(client, "SET", "a", "b") == b"OK" else "still refused")
 
 
-def test_memory_pressure_on_any_node_evicts_cache_keys_for_all_keyspaces(directory):
+def test_memory_pressure_evicts_cache_keys_to_make_room_for_other_keyspaces(directory):
     with Cluster(directory, settings=ONE_PARTITION) as cluster:
         small = shrink_a_follower(cluster)
         client = redis.Redis(port=small.resp, socket_timeout=60)
@@ -147,7 +147,7 @@ LIKE_REDIS = [
 ]
 
 
-def test_at_the_limit_workers_drain_their_queues_and_the_rest_is_refused_as_in_redis(directory):
+def test_at_maxmemory_pops_succeed_and_other_writes_are_refused_as_in_redis(directory):
     with Cluster(f"{directory}/cluster", count=1, settings=ONE_PARTITION) as cluster, \
             real_redis(directory) as port:
         ours, theirs = connect(cluster.start().nodes[1].resp), connect(port)
@@ -166,7 +166,7 @@ def test_at_the_limit_workers_drain_their_queues_and_the_rest_is_refused_as_in_r
         assert reply_to(ours, "EVAL", "redis.call('rpoplpush', 'waiting', 'active')" + ADD, 0) == 1
 
 
-def test_scripts_cannot_use_more_than_the_reserve(directory):
+def test_allow_oom_scripts_fail_once_the_memory_reserve_is_used_up(directory):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
         client = connect(cluster.start().nodes[1].resp)
         assert reply_to(client, "CONFIG", "SET", "maxmemory", "1") == b"OK"
@@ -180,7 +180,7 @@ def test_scripts_cannot_use_more_than_the_reserve(directory):
 @pytest.mark.parametrize("line", [
     "LMOVE jobs NAME LEFT LEFT", "ONCE ID LMOVE jobs NAME LEFT LEFT", "KV.LIMIT NAME 9 1 1000000",
     "XAUTOCLAIM stream group NAME 0 0 JUSTID"])
-def test_commands_that_add_names_cannot_use_more_than_the_reserve(directory, line):
+def test_commands_that_store_new_names_fail_once_the_memory_reserve_is_used_up(directory, line):
     with Cluster(directory, count=1, settings=ONE_PARTITION) as cluster:
         client = connect(cluster.start().nodes[1].resp)
         client.execute_command("RPUSH", "jobs", *range(30_000))
@@ -195,7 +195,7 @@ def test_commands_that_add_names_cannot_use_more_than_the_reserve(directory, lin
         assert reply_to(client, "LPOP", "jobs") != "OOM"
 
 
-def test_a_restart_does_not_evict_for_an_earlier_limit(directory):
+def test_a_restart_evicts_no_keys_after_maxmemory_was_raised(directory):
     with Cluster(directory, settings=ONE_PARTITION) as cluster:
         client = connect(cluster.start().nodes[1].resp)
         client.execute_command("CONFIG", "SET", "maxmemory-policy", "allkeys-lru")

@@ -165,7 +165,7 @@ def test_a_command_may_be_pipelined_after_the_last_unsubscribe(shared):
         assert link.makefile("rb").read().endswith(b":0\r\n+OK\r\n+OK\r\n")
 
 
-def test_notifications_are_a_setting_of_the_keyspace(shared):
+def test_keyspace_notifications_enabled_on_one_node_apply_on_the_others(shared):
     first, second = Link(shared.nodes[1]), Link(shared.nodes[2])
     assert first.ask("config set notify-keyspace-events KEA hash-max-ziplist-value 7") == "OK"
     assert second.ask("config get notify*") == ["notify-keyspace-events", "AKE"]
@@ -220,7 +220,7 @@ def test_a_subscriber_that_does_not_read_is_disconnected(shared):
     slow.read_to_the_end()
 
 
-def test_watches_go_on_when_their_slow_readers_read_again(shared):
+def test_a_slow_watch_client_gets_every_event_when_it_resumes_reading(shared):
     node = shared.nodes[2]
     link = Link(node, "kv.watch prefix {slow}")
     url = f"http://127.0.0.1:{node.http}/v1/kv:watch?prefix=%7Bslow%7D"
@@ -275,7 +275,7 @@ def test_a_node_without_a_replica_delivers_too(directory, keep):
 
 
 @pytest.mark.soak
-def test_idle_subscribers_write_no_log_and_those_of_a_silent_node_are_forgotten(steady):
+def test_subscriptions_need_no_log_writes_when_idle_and_expire_with_their_node(steady):
     steady.wait_settled()
     time.sleep(11)  # make the leaders older than their timeout for silent nodes
     links = [Link(node, "subscribe idle") for node in steady.nodes.values()]
@@ -327,7 +327,7 @@ def test_an_invalidation_reaches_a_client_whose_command_begins_to_block(shared):
         assert reader.read() == ["{b}list", "x"]
 
 
-def test_a_cache_that_obeys_invalidations_is_never_left_stale(shared):
+def test_a_tracked_read_that_races_with_a_write_is_current_or_gets_invalidated(shared):
     """A read races with a write. The client's cache must end up with the last value."""
     writer = Link(shared.nodes[1])
     readers = [Link(node, "hello 3", "client tracking on") for node in shared.nodes.values()]
@@ -423,7 +423,7 @@ def test_channels_use_the_same_permissions_as_keys(guarded):
 
 
 @pytest.mark.parametrize("the_last_leads", [True, False])
-def test_clients_of_sentinel_leave_a_dead_node(directory, keep, the_last_leads):
+def test_sentinel_clients_fail_over_when_the_master_is_killed(directory, keep, the_last_leads):
     settings = {**ONE_PARTITION, **WITH_SENTINEL, "consensus.quiet_after": "1s"}
     with Cluster(directory, settings=settings) as cluster:
         leader, others = home_leader(cluster.start().wait_settled())

@@ -56,7 +56,7 @@ def counters(server):
     return re.findall(rb"keyspace_(?:hits|misses):\d+", info), sorted(calls)
 
 
-def test_info_counts_what_redis_7_4_counts(ports_7_4):
+def test_info_counters_match_redis_7_4_after_each_command(ports_7_4):
     script = ("eval", "redis.call('getex', 'a') redis.pcall('lpop', 'a') redis.call('get', 'b') "
                       "redis.call('object', 'encoding', 'a') redis.call('get', 'a')", "0")
     lines = """set a 1; getex a; getex b; getset a 2; set a 3 get; set c 1; copy a c replace
@@ -78,7 +78,7 @@ def test_info_counts_what_redis_7_4_counts(ports_7_4):
 
 
 @pytest.mark.parametrize("family", load_families((7, 4))[0])
-def test_random_commands_count_the_hits_and_misses_of_redis_7_4(ports_7_4, family, rounds):
+def test_hit_and_miss_counters_match_redis_7_4_for_random_commands(ports_7_4, family, rounds):
     """Leaves out the two differences that the guide names: SCAN, and commands that fail."""
     comparison = Comparison(ports_7_4, random.getrandbits(32), [family], with_events=False)
     ours, theirs = comparison.servers
@@ -107,7 +107,7 @@ def command_table(port):
             for row in rows}
 
 
-def test_command_describes_the_commands_as_redis_7_4_does(ports_7_4):
+def test_command_metadata_matches_redis_7_4(ports_7_4):
     ours, theirs = map(command_table, ports_7_4)
     different = {name for name in ours.keys() & theirs.keys() if ours[name] != theirs[name]}
     assert different == {b"wait", b"waitaof"}  # ours never block

@@ -82,7 +82,7 @@ def test_the_numbers_in_the_readme_match_the_recorded_results():
     assert {part["size"] for part in parts.values()} == {"full"}
 
 
-def test_the_only_flag_selects_one_table_and_background_load_is_reported(directory):
+def test_a_filtered_benchmark_reports_one_table_and_the_background_load(directory):
     done = run_smallest(directory, "redundancy", "--cluster-sizes", "1", "--only", "pool")
     assert done.returncode == 0, done.stdout + done.stderr
     report = json.loads(pathlib.Path(directory, "redundancy.json").read_text())
@@ -95,7 +95,7 @@ def test_the_comparison_page_matches_its_recorded_results():
     assert page.PAGE.read_text() == page.text_of(steps), "./dev bench originals --redraw"
 
 
-def test_a_derived_number_that_misses_its_target_is_marked_as_derived_and_missed():
+def test_the_results_table_labels_a_derived_metric_and_its_missed_target():
     row = published.Row("gain", (published.growth, "rate_{}", "base"), (50, 50), published.HIGHER,
                         "too few cores")
     table = published.Table("", published.nodes(1, 3), [row])

@@ -148,7 +148,7 @@ def test_the_deployment_files_have_the_version_of_the_program():
     assert compose()["db1"]["image"] == f"localhost/quorate:{version}"
 
 
-def test_containers_set_variables_that_are_known():
+def test_container_files_set_only_known_environment_variables():
     done = subprocess.run([BINARY, "config", "keys"], capture_output=True, text=True, timeout=30)
     known = {"QUORATE_" + key.upper().replace(".", "_")
              for key in re.findall(r"^\| `([a-z0-9._]+)`", done.stdout, re.M)}

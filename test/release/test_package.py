@@ -138,7 +138,7 @@ def test_the_list_of_dependencies_has_versions_and_licences(packages):
 
 
 @pytest.mark.soak
-def test_the_server_of_the_tarball_runs_in_a_root_without_any_library(packages, tmp_path):
+def test_the_tarball_server_runs_without_shared_libraries(packages, tmp_path):
     run("tar", "-xf", next(packages.glob("quorate-*-linux-*.tar.gz")), "--strip-components=1",
         "-C", tmp_path)
     (tmp_path / "etc").mkdir()
@@ -465,7 +465,7 @@ class Kubelet:
 
 
 @pytest.mark.soak
-def test_an_api_server_accepts_the_chart_and_its_pods_work(podman, packages, tmp_path):
+def test_kubernetes_accepts_the_helm_chart_and_its_pods_serve_requests(podman, packages, tmp_path):
     require("helm", "kubectl", "kube-apiserver", "etcd", "openssl")
     with Network(7) as network, inside(network.namespace(1)), api_server(tmp_path) as config:
         kubelet = Kubelet(podman, network, tmp_path, config)

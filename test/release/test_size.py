@@ -59,7 +59,7 @@ def metrics(client):
     return names
 
 
-def test_the_interfaces_have_their_recorded_size(directory):
+def test_the_numbers_of_settings_commands_routes_and_metrics_match_the_baseline(directory):
     with Cluster(directory, count=1) as cluster:
         node = cluster.start().nodes[1]
         with contextlib.closing(node.client(30)) as client:
@@ -72,7 +72,7 @@ def test_the_interfaces_have_their_recorded_size(directory):
     assert not changes, f"if this is intended, change in {FILE}: {', '.join(changes)}"
 
 
-def test_the_machine_code_has_its_recorded_size():
+def test_the_binary_code_size_is_within_tolerance_of_the_baseline():
     recorded = RECORDED["machine_code"]
     # A program from Clang also names GCC, which has compiled the C runtime.
     compilers = re.findall(r"(GCC|clang)(?:: \(.*\)| version) ([\d.]+)",

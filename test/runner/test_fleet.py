@@ -138,7 +138,7 @@ def test_it(): pass
     assert "could not import 'rare'" in results["test_a.py::test_it"]["message"]
 
 
-def test_a_fixture_of_the_session_may_fail_after_the_last_test(project):
+def test_a_session_fixture_that_fails_in_teardown_fails_the_run(project):
     project.write("test_a.py", """
 import pytest
 @pytest.fixture(scope="session")
@@ -163,7 +163,7 @@ def test_the_audit_confirms_that_no_test_was_lost_or_counted_twice(project):
     assert "50 tasks submitted" in done.stdout and "50 tests in the report" in done.stdout
 
 
-def test_the_whole_output_stays_on_the_worker(project):
+def test_truncated_test_output_can_be_fetched_in_full_from_the_worker(project):
     project.write("tests", "seq 100000; exit 1\n")
     results = project.run("list", "tests", code=1)
     assert "bytes left out" in results["seq 100000; exit 1"]["output"]
@@ -183,7 +183,7 @@ def test_the_project_folder_does_not_reveal_the_secret_key_of_the_run(project):
     assert key and key[:8] not in output
 
 
-def test_a_deadline_counts_while_there_is_no_worker(shared, tmp_path):
+def test_a_run_times_out_at_its_deadline_even_without_workers(shared, tmp_path):
     project = Project(tmp_path)
     project.environment["QUORATE_NODES"] = nodes_of(shared)
     project.write("tests", "true\n")
@@ -212,7 +212,7 @@ def distant(shared, tmp_path):
         yield made
 
 
-def test_the_files_are_sent_to_workers_that_do_not_see_them(distant):
+def test_project_files_are_copied_to_workers_without_a_shared_file_system(distant):
     subprocess.run(["git", "init", "-q"], cwd=distant.folder, check=True)
     distant.write(".gitignore", "ignored\ncache\nreport.jsonl\n")
     distant.write("ignored", "")
@@ -237,7 +237,7 @@ echo two >> data && test $(wc -l < data) = 2
 
 
 @pytest.mark.skipif(not shutil.which("ctest"), reason="there is no ctest")
-def test_build_trees_and_python_files_are_sent_too(distant):
+def test_build_outputs_and_python_modules_are_copied_to_workers(distant):
     distant.write("build/program", "#!/bin/sh\ntest -f $(dirname $0)/library.so\n").chmod(0o755)
     distant.write("build/library.so", "")
     distant.write("build/part.o", "")
@@ -255,7 +255,7 @@ add_test(lean "test" "!" "-e" "{distant.folder}/build/part.o")
     assert outcomes(distant.run("pytest", code=0)) == {"test_it.py::test_it": "passed"}
 
 
-def test_an_interrupt_ends_the_run_everywhere(project):
+def test_sigint_stops_the_tests_on_all_workers(project):
     project.write("tests", "".join(f"sleep {98760 + n}\n" for n in range(6)))
     running = subprocess.Popen([BINARY, "test", "list", "tests"], cwd=project.folder,
                                env=project.environment, stdout=subprocess.PIPE, text=True)
@@ -282,7 +282,7 @@ def test_it(): subprocess.Popen(["setsid", "sh", "-c", "sleep 1000; : {mark}"])
     assert not processes_with(mark)
 
 
-def test_a_rerun_has_the_files_that_were_not_imported_when_the_run_was_stopped(project):
+def test_a_rerun_includes_the_files_that_an_interrupted_run_had_not_collected(project):
     slow = "import os, time\nwhile not os.path.exists('go'): time.sleep(0.05)\n"
     project.write("test_a.py", "def test_a(): pass\n")
     project.write("test_b.py", slow + "def test_b(): assert 0\n")
@@ -302,7 +302,8 @@ def test_a_rerun_has_the_files_that_were_not_imported_when_the_run_was_stopped(p
 
 @pytest.mark.parametrize("command", [["test", "list", "tests"], ["test", "pytest"],
                                      ["exec", "--", "sleep", "98750"]])
-def test_an_interrupt_ends_a_command_whose_cluster_is_gone(directory, tmp_path, command, timed):
+def test_sigint_stops_the_client_promptly_when_the_cluster_is_down(
+        directory, tmp_path, command, timed):
     project = Project(tmp_path / "project")
     project.folder.mkdir()
     project.write("tests", "sleep 98750\n")
@@ -355,7 +356,8 @@ def run_while_processes_die(project, words, fleet, seed, pace=(0.5, 2.0, 1_000))
 
 
 @pytest.mark.parametrize("tool", ["list", pytest.param("pytest", marks=pytest.mark.soak)])
-def test_nothing_is_lost_or_counts_twice_while_processes_die(directory, tmp_path, rounds, tool):
+def test_each_test_has_one_result_while_nodes_and_workers_are_killed(
+        directory, tmp_path, rounds, tool):
     project = Project(tmp_path / "project")
     project.folder.mkdir()
     count = rounds(200, quick=40)

@@ -92,7 +92,7 @@ def test_a_ctest_selection_includes_its_fixtures(project):
     assert set(results) == {"passes", "starts_a_server", "uses_the_server", "stops_the_server"}
 
 
-def test_shards_cover_everything_once(project):
+def test_each_test_runs_in_exactly_one_shard(project):
     names = []
     for part in ("1/3", "2/3", "3/3"):
         names += project.run("ctest", "build", "--shard", part, "-E", "slow|leaves", "-j4")

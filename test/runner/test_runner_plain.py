@@ -42,7 +42,7 @@ INSTALLED = {"gate.py": "import os\ndef pytest_runtest_call():\n"
     ({"conftest.py": REGISTERED}, "the hook pytest_sessionfinish"),
     ({"ours.py": LEAKS, "test_b.py": "pytest_plugins = ['ours']"}, "in ours.py"),
     (INSTALLED, "the plugin pytest-gate")])
-def test_the_run_fails_as_pytest_does(project, files, said):  # noqa: F811
+def test_a_run_fails_whenever_plain_pytest_would_fail(project, files, said):  # noqa: F811
     for name, text in {"test_a.py": PASSING, **files}.items():
         project.write(name, text)
     assert subprocess.run([sys.executable, "-m", "pytest"], cwd=project.folder, check=False,
@@ -73,7 +73,7 @@ def test_known(): assert 0
     assert len(project.run(*PYTEST, "-j1", "-k", "leaks", "test_a.py", "--", "-n2", code=0)) == 1
 
 
-def test_a_file_may_be_outside_the_root_folder(project):  # noqa: F811
+def test_a_test_file_outside_the_pytest_rootdir_is_run(project):  # noqa: F811
     project.write("config/pytest.ini", "[pytest]\n")
     project.write("tests/test_a.py", PASSING + "def test_bad(): assert 0\n")
     results = project.run(*PYTEST, "--", "-c", "config/pytest.ini", "tests/test_a.py", code=1)
@@ -100,7 +100,7 @@ def test_plain_pytest_on_a_worker_finds_the_configuration_in_a_parent_folder(rem
 
 
 @pytest.mark.parametrize("slots", ["-j1", "-j2"])
-def test_a_variable_of_the_worker_skips_no_test(remote, slots):  # noqa: F811
+def test_tests_do_not_inherit_environment_variables_from_the_worker(remote, slots):  # noqa: F811
     remote.write("test_a.py", "import os, pytest\n@pytest.mark.skipif('QUICK' in os.environ, "
                               "reason='')\ndef test_it(): assert 0\n")
     assert outcomes(remote.run(*PYTEST, slots, code=1)) == {"test_a.py::test_it": "failed"}

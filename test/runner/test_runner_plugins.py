@@ -100,7 +100,7 @@ def test_verdicts_and_the_html_report_match_plain_pytest(anywhere, python):  # n
     ("import time\ndef test_it(): time.sleep(600)", ["--timeout=1", "--timeout-method=thread"], ""),
     ("def test_it(): pass\ndef unused():\n    return",
      ["--cov=.", "--cov-fail-under=100", "--snapshot-warn-unused"], "100% not reached")])
-def test_a_plugin_fails_the_run(anywhere, python, test, words, said):  # noqa: F811
+def test_a_plugin_can_fail_the_run(anywhere, python, test, words, said):  # noqa: F811
     anywhere.write("test_d.py", test)
     anywhere.write("__snapshots__/test_d.ambr", SNAPSHOTS)
     for done in (judge(anywhere, python, *words),

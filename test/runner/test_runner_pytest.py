@@ -87,7 +87,7 @@ def test_after(): pass
     ("os._exit(0)", "crashed", "60s"),
     ("os.kill(os.getpid(), signal.SIGSEGV)", "crashed", "60s"),
     ("time.sleep(60)", "timed out", "3s")])
-def test_one_test_is_to_blame_for_a_crash(project, code, outcome, limit):
+def test_a_crash_or_hang_fails_only_the_test_that_caused_it(project, code, outcome, limit):
     project.write("test_crash.py", CRASH.format(code))
     results = project.run("pytest", *PYTHON, "--timeout", limit, code=1)
     assert outcomes(results) == {"test_crash.py::test_before": "passed",
@@ -105,7 +105,7 @@ def test_a_killed_test_runs_once_more(project):
 
 
 @pytest.mark.parametrize("flags, code", [(("--deadline", "3s"), 4), ((), 130)])
-def test_a_run_may_end_before_pytest_has_found_a_test(project, flags, code):
+def test_a_run_stopped_during_collection_is_not_reported_as_an_empty_suite(project, flags, code):
     project.write("conftest.py", "import time\nopen('begun', 'w').close()\ntime.sleep(600)\n")
     project.write("test_it.py", "def test_it(): pass\n")
     running = subprocess.Popen([BINARY, "test", "pytest", *PYTHON, *flags], cwd=project.folder,
@@ -123,7 +123,7 @@ def test_a_run_may_end_before_pytest_has_found_a_test(project, flags, code):
     assert "no tests have been run" in project.call("results").stderr
 
 
-def test_a_crash_during_import_is_the_files_failure(project):
+def test_a_file_that_crashes_on_import_is_reported_as_crashed(project):
     project.write("test_import.py", "import os\nos._exit(3)\n")
     project.write("test_other.py", "def test_one(): pass\n")
     done = project.call("pytest", *PYTHON, "-n1")
@@ -199,7 +199,7 @@ def test_the_failures_of_an_earlier_run_run_again(project):
     assert outcomes(again) == {"test_a.py::test_1": "failed"}
 
 
-def test_a_long_file_is_divided_and_new_tests_run(project):
+def test_splitting_a_slow_file_across_processes_also_runs_newly_added_tests(project):
     slow = "import time\n" + "".join(f"def test_{n}(): time.sleep(0.2)\n" for n in range(6))
     project.write("test_slow.py", slow)
     assert len(project.run("pytest", *PYTHON, "-n2", code=0)) == 6
@@ -248,7 +248,7 @@ def test_an_interrupted_run_can_be_resumed(project):
 
 
 @pytest.mark.parametrize("place", ["test", "session"])
-def test_a_rerun_repeats_the_checks_of_the_session(project, place):
+def test_a_rerun_reports_a_failure_from_the_pytest_sessionfinish_hook(project, place):
     project.write("conftest.py", """
 import os, pathlib, signal, time
 def stop(place):

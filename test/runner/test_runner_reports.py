@@ -88,7 +88,7 @@ def test_each_outcome_of_a_run_has_its_exit_code(project, code, tests, flags, sa
     assert said in done.stdout + done.stderr
 
 
-def test_a_run_that_cannot_begin_is_no_failure_of_the_tests(project):
+def test_a_runner_setup_error_exits_with_3(project):
     project.write("tests", "false\n")
     project.environment["TMPDIR"] = os.fspath(project.folder / "missing")
     done = project.call("list", "tests")

@@ -69,7 +69,7 @@ def anywhere(request):
     return request.getfixturevalue(request.param)
 
 
-def test_a_failure_counts_if_the_retry_does_not_find_the_test(project):
+def test_a_crashed_test_stays_crashed_if_the_retry_cannot_find_it(project):
     project.write("test_a.py", WITH_PROCESS_ID + "def test_bad(process): os._exit(0)\n")
     assert list(outcomes(project.run(*PYTEST, "--retries", "1", code=1)).values()) == ["crashed"]
 
@@ -80,7 +80,7 @@ def test_two_tests_with_one_id_both_count(project):
     assert outcomes(results) == {"test_a.py::test_it": "passed", "test_a.py::test_it #2": "failed"}
 
 
-def test_the_controller_configures_the_workers_and_judges_their_output(anywhere):
+def test_xdist_controller_hooks_exchange_data_with_workers_and_can_fail_the_run(anywhere):
     anywhere.write("conftest.py", COUNTING)
     anywhere.write("test_a.py", "import warnings\ndef test_it(): warnings.warn('too old')\n")
     anywhere.write("test_b.py", "def test_it(): pass\n")
@@ -135,7 +135,7 @@ def server():
     assert remote.call("audit").returncode == 0
 
 
-def test_a_hook_may_fail_the_session_in_the_process_of_the_tests(anywhere):
+def test_a_sessionfinish_hook_in_a_worker_process_can_fail_the_run(anywhere):
     anywhere.write("conftest.py", """
 leaks = []
 def pytest_runtest_call(item): leaks.append(item.name)
@@ -158,7 +158,7 @@ def test_collect_only_and_conflicting_options_run_no_test(project):
     assert not (project.folder / "ran").exists()
 
 
-def test_files_are_imported_first_and_stay_together(anywhere):
+def test_each_process_imports_all_files_and_grouped_tests_share_a_process(anywhere):
     anywhere.write("test_a.py", IN_ORDER)
     group = "import pytest, sys\npytestmark = pytest.mark.xdist_group('one')\n"
     anywhere.write("test_b.py", group + "def test_it(): sys.filled = True\n")
@@ -170,7 +170,7 @@ def test_files_are_imported_first_and_stay_together(anywhere):
         assert list(outcomes(anywhere.run(*PYTEST, "-n2", code=0)).values()) == ["passed"] * 5
 
 
-def test_a_cluster_has_the_whole_project_and_the_checks_of_the_session(remote):
+def test_a_remote_run_includes_submodules_parent_configuration_and_session_hooks(remote):
     """The project has a submodule, and its configuration is above the current folder."""
     remote.write("conftest.py", COUNTING)
     remote.write("pytest.ini", "[pytest]\npython_functions = check_*\n")
@@ -196,7 +196,7 @@ def test_shards_agree_if_a_plugin_shuffles_the_files(project):
 
 
 @pytest.mark.parametrize("file", ["conftest.py", "test_a.py"])
-def test_a_worker_on_which_pytest_is_broken_leaves_the_run(remote, tmp_path, file):
+def test_a_worker_with_a_broken_pytest_is_excluded_from_the_run(remote, tmp_path, file):
     """The first worker that gets the file is the broken one."""
     remote.write("test_a.py", "def test_it(): pass\n")
     remote.write(file, f"""
@@ -214,7 +214,7 @@ if "QUORATE_WORKER" in os.environ and not os.path.exists("{tmp_path}/broken"):
 
 
 @pytest.mark.soak
-def test_a_worker_without_a_plugin_of_the_client_leaves_the_run(remote):
+def test_a_worker_that_lacks_a_pytest_plugin_is_excluded_from_the_run(remote):
     """The plugin is installed in a folder that git ignores."""
     remote.write("site/ours.py", "")
     remote.write("site/ours-1.dist-info/METADATA", "Name: ours\nVersion: 1\n")
@@ -246,7 +246,7 @@ def test_it(module, number): pass
 # ---- plugins that only the soak installs --------------------------------------------------------
 
 @pytest.mark.soak
-def test_coverage_is_merged_and_has_its_threshold(anywhere):
+def test_coverage_is_merged_across_processes_and_checked_against_the_threshold(anywhere):
     anywhere.write("m.py", "".join(f"def {name}():\n    return 1\n" for name in "abcd"))
     for name in "abc":
         anywhere.write(f"test_{name}.py", f"import m\ndef test_it(): m.{name}()\n")
@@ -258,7 +258,7 @@ def test_coverage_is_merged_and_has_its_threshold(anywhere):
 
 
 @pytest.mark.soak
-def test_rerunfailures_repeats_a_test(anywhere):
+def test_the_rerunfailures_plugin_retries_a_failed_test(anywhere):
     anywhere.write("test_a.py", "tries = []\ndef test_it(): tries.append(1); assert tries[1:]\n")
     assert outcomes(anywhere.run(*PYTEST, "--reruns", "1", code=0)) == {
         "test_a.py::test_it": "passed"}

@@ -67,7 +67,7 @@ def check_results(tool, results):
 
 
 @pytest.mark.parametrize("tool", PROJECTS)
-def test_the_output_of_a_tool_becomes_verdicts(project, tool):
+def test_the_output_of_each_test_tool_is_parsed_into_results(project, tool):
     replay(project, tool, (RECORDED / f"{tool}.txt").read_text(), 1)
     check_results(tool, project.run(tool, code=1))
 
@@ -82,7 +82,7 @@ PASSED = {
 
 
 @pytest.mark.parametrize("tool", PASSED)
-def test_a_run_passes_only_if_the_tool_has_ended_well_and_reported_all(project, tool):
+def test_a_run_passes_only_if_the_tool_exits_with_0_and_its_output_is_complete(project, tool):
     for text, code, expected in ((PASSED[tool], 0, 0), (PASSED[tool], 1, 1),
                                  (PASSED[tool][:-32], 0, 1), ("", 0, 1 if tool == "jest" else 2)):
         replay(project, tool, text, code)
@@ -104,7 +104,7 @@ def test_go_test_is_given_all_packages_or_only_the_failed_ones(project):
 @pytest.mark.parametrize("words, said", [
     (["go", "-json=false"], "does not take -json=false"), (["jest", "--listTests"], "runs no test"),
     (["cargo", "it", "--shard", "2/2"], "shard 2/2 has no test")])
-def test_a_command_without_tests_says_why(project, words, said):
+def test_options_that_would_run_no_test_are_refused_with_a_reason(project, words, said):
     done = project.call(*words)
     assert done.returncode == 2 and said in done.stderr, done.stderr
 
@@ -113,7 +113,7 @@ def test_a_command_without_tests_says_why(project, words, said):
     ("FAILED\nfailures:\n\nfailures:\n    a\n\ntest result: FAILED. 0 passed; 1 failed\n",
      {"Doc-tests p::a": "failed"}, ""),
     ("", {"Doc-tests p::a": "crashed", "Doc-tests p": "crashed"}, "no result for 2 tests")])
-def test_a_test_of_cargo_cannot_print_its_own_verdict(project, end, verdicts, said):
+def test_a_cargo_test_cannot_fake_its_result_by_printing_ok(project, end, verdicts, said):
     replay(project, "cargo", f"   Doc-tests p\nrunning {1 if end else 3} tests\ntest a ... ok\n"
                              f"{end}error: test failed\n", 101)
     assert outcomes(project.run("cargo", "-j1", code=1)) == verdicts
@@ -137,7 +137,7 @@ def test_a_failed_test_does_not_hide_other_failures(project, line, name):
     assert "threshold" in results[name]["output"]
 
 
-def test_all_tests_of_jest_follow_when_the_failed_ones_pass(project):
+def test_the_full_jest_suite_runs_once_the_previously_failed_tests_pass(project):
     replay(project, "jest", ONE_FAILED, 1)
     project.run("jest", code=1)
     replay(project, "jest", PASSED["jest"], 0)
@@ -153,7 +153,7 @@ def test_all_tests_of_jest_follow_when_the_failed_ones_pass(project):
     ({"quorate-test.json": '{"test": ["list", "nothing"]}', "go.mod": ""}, "cannot read nothing"),
     ({"quorate-test.json": '{"tests": []}'}, "tests is unknown"),
     ({}, "Usage:")])
-def test_a_project_is_recognised_or_refused(project, files, said):
+def test_project_autodetection_explains_why_it_cannot_run_a_project(project, files, said):
     for name, text in files.items():
         project.write(name, text)
     done = project.call()
@@ -174,7 +174,7 @@ JUNIT = """<?xml version="1.0"?><testsuites><testsuite name="s" failures="1">
 <testsuite name="empty" errors="1"/></testsuites>"""
 
 
-def test_junit_reports_count_if_they_are_new_and_whole(anywhere):
+def test_junit_reports_are_imported_unless_stale_or_truncated(anywhere):
     anywhere.write("source.xml", JUNIT)
     anywhere.write("old/TEST-a.xml", '<testsuite><testcase name="it"/></testsuite>')
     write_list(
@@ -202,7 +202,7 @@ def test_an_old_report_is_not_accepted_because_of_its_timestamps(project, comman
     project.run("list", "tests", code=code)
 
 
-def test_no_element_of_junit_hides_a_failure(project):
+def test_failures_in_nested_or_namespaced_junit_elements_are_detected(project):
     project.write("in", """<testsuite xmlns:j="u"><testcase name="a"><testcase name="b"><failure/>
         </testcase></testcase><j:testcase name="c"><j:failure/></j:testcase>
         <group><testcase name="d"><result><Error/></result></testcase></group></testsuite>""")
@@ -254,7 +254,7 @@ def test_tap_with_an_open_block_or_missing_subtests_fails(project, text):
     project.run("list", "tests", code=1)
 
 
-def test_a_retry_repeats_the_checks_of_the_whole_command(anywhere):
+def test_a_passing_retry_does_not_hide_a_bad_exit_code_or_a_missing_test(anywhere):
     def second_time(name, then):
         first = "echo 1..1; echo not ok 1 it; exit 1"
         return {"command": f"if mkdir {name}; then {first}; fi; echo 1..1; {then}", "tap": True}
@@ -267,7 +267,7 @@ def test_a_retry_repeats_the_checks_of_the_whole_command(anywhere):
         "renames::other": "passed"}
 
 
-def test_results_that_do_not_fit_into_a_task_come_from_the_worker(remote):
+def test_a_remote_command_can_report_thousands_of_test_results(remote):
     write_list(remote, many={"tap": True, "command": """echo 1..9001
         head -c 108000 /dev/urandom | base64 -w 16 | sed 's/^/ok - /'; echo not ok - last"""})
     results = outcomes(remote.run("list", "tests", code=1))
@@ -371,7 +371,7 @@ def test_a_link_to_files_that_are_not_sent_is_refused(remote, target):
     assert done.returncode == 3 and "cases leads to" in done.stdout, done.stdout
 
 
-def test_a_worker_whose_setup_fails_leaves_the_run(remote):
+def test_a_worker_whose_setup_fails_is_excluded_from_the_run(remote):
     remote.write("quorate-test.json", json.dumps({"setup": "echo no compiler; exit 3"}))
     remote.write("tests", "true\n")
     done = remote.call("list", "tests")
@@ -382,7 +382,7 @@ def test_a_worker_whose_setup_fails_leaves_the_run(remote):
     assert done.stdout.count("\n    no compiler\n") == 2
 
 
-def test_workers_without_the_tool_leave_the_run(remote):
+def test_a_worker_that_lacks_the_test_tool_is_excluded_from_the_run(remote):
     replay(remote, "jest", "", 127)
     done = remote.call("jest")
     assert done.returncode == 3, done.stdout
@@ -443,7 +443,7 @@ def test_each_real_test_tool_gives_the_expected_verdicts(anywhere, request, tool
 
 
 @pytest.mark.soak
-def test_workers_get_the_environment_of_uv(remote):
+def test_workers_install_the_dependencies_of_a_uv_project(remote):
     if not shutil.which("uv"):
         pytest.skip("there is no uv")
     remote.write("pyproject.toml", '[project]\nname = "p"\nversion = "1"\n'

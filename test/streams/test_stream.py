@@ -190,7 +190,7 @@ def test_the_output_in_the_guide_matches_the_real_output(tmp_path, name):
         assert done.stdout == output, commands
 
 
-def test_a_script_does_not_find_the_secrets_of_its_environment(tmp_path):
+def test_a_sql_script_cannot_read_the_token_from_the_process_environment(tmp_path):
     script = "SELECT content LIKE '%hush%' AS found FROM read_text('/proc/self/environ');"
     (tmp_path / "job.sql").write_text(script)
     done = subprocess.run([BINARY, "stream", "run", "job.sql"], cwd=tmp_path, capture_output=True,

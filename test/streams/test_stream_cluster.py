@@ -216,7 +216,7 @@ def test_submit_refuses_a_script_that_is_wrong(tmp_path, script, error):
     assert [path.name for path in tmp_path.iterdir()] == ["job.sql"]
 
 
-def test_submit_names_queries_that_never_give_a_row(tmp_path):
+def test_submit_reports_the_position_of_a_query_that_can_never_emit_a_row(tmp_path):
     (tmp_path / "job.sql").write_text("""
         CREATE TABLE clicks (page VARCHAR, seen TIMESTAMP)
           WITH (connector = 'queue', watermark = 'seen');
@@ -232,7 +232,7 @@ def test_submit_names_queries_that_never_give_a_row(tmp_path):
     assert done.returncode == 1
 
 
-def test_a_second_run_is_not_taken_for_a_repetition_of_the_first(tmp_path, directory, keep):
+def test_the_queue_output_of_a_second_run_is_not_dropped_as_a_duplicate(tmp_path, directory, keep):
     """A queue deduplicates message ids for several minutes."""
     job = tmp_path / "job.sql"
     job.write_text("""

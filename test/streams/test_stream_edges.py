@@ -57,7 +57,7 @@ def test_event_time_can_be_computed(tmp_path, options, text):
     ("(a INT) WITH (connector = 'file', path = 'x', rotate = '1 hour')", "it is write-only"),
     ("(a INT) WITH (connector = 'file', path = 'x', rotate = '1 hour', partition_by = 'a, b')",
      "unknown column: b")])
-def test_a_table_that_cannot_work_is_refused(tmp_path, table, said):
+def test_an_invalid_table_definition_is_refused_with_a_reason(tmp_path, table, said):
     done = run(tmp_path, f"CREATE TABLE t {table}; FROM t;")
     assert done.returncode == 1 and said in done.stderr, done.stderr
 
@@ -75,7 +75,7 @@ def test_a_window_by_arrival_time_closes_while_the_input_is_silent(tmp_path):
             assert row["n"] == n and before < row["ended"] <= time.time()
 
 
-def test_each_line_is_a_row_or_a_skipped_line(tmp_path):
+def test_malformed_input_lines_go_to_the_table_of_skipped_lines(tmp_path):
     lines = [b'{"n": %d}' % n if n % 9 else [b"oops", b'{"n": "\xff"}', b'{"n": -1}'][n % 27 // 9]
              for n in range(1, 3000)]
     (tmp_path / "in").write_bytes(b"\n".join(lines))
@@ -132,7 +132,7 @@ def test_numbers_that_json_cannot_represent_are_written_as_strings(tmp_path, opt
 
 
 @pytest.mark.parametrize("other", ["./o", "d/../o", "link", "hard"])
-def test_two_sinks_cannot_have_one_file_by_two_names(tmp_path, other):
+def test_two_sinks_whose_paths_resolve_to_the_same_file_are_refused(tmp_path, other):
     (tmp_path / "d").mkdir()
     (tmp_path / "link").symlink_to("o")
     if other == "hard":
@@ -146,7 +146,7 @@ def test_two_sinks_cannot_have_one_file_by_two_names(tmp_path, other):
     assert done.returncode == 1 and "which table a writes" in done.stderr, done.stderr
 
 
-def test_a_job_does_not_continue_in_another_file(tmp_path):
+def test_a_job_refuses_to_resume_if_its_input_file_was_rewritten(tmp_path):
     def attempt(numbers):
         (tmp_path / "in").write_text("".join(f'{{"n": {n}}}\n' for n in numbers))
         with start(tmp_path, "CREATE TABLE e (n INT) WITH (connector = 'file', path = 'in');"
@@ -225,7 +225,7 @@ def test_change_events_reproduce_the_table_of_the_source_database(tmp_path, form
     ('{"op": "t"}', 'operation "t"'), ('{"id": 1, "shop": "a"}', "not a Debezium change event"),
     ('{"op": "d", "before": null}', "in the field 'before'"),
     ('{"op": "c", "after": {"id": 1}}', "the key shop is missing")])
-def test_a_change_without_a_row_is_refused(tmp_path, line, said):
+def test_a_debezium_event_without_row_data_fails_the_job(tmp_path, line, said):
     done = run(tmp_path, CHANGING.format("connector = 'stdin', format = 'debezium'"), line)
     assert done.returncode == 1 and said in done.stderr and "input:1" in done.stderr, done.stderr
 
@@ -243,7 +243,7 @@ def test_an_invalid_update_event_is_skipped_as_a_whole(tmp_path, before):
         ((n, "a", 1) for n in range(before)), key=str)
 
 
-def test_a_deletion_computes_only_its_key(tmp_path):
+def test_a_delete_event_evaluates_only_the_computed_columns_of_the_primary_key(tmp_path):
     done = run(tmp_path, """
         CREATE TABLE t (n INT, v INT, twice AS (2 * n), t AS (to_timestamp(v)::TIMESTAMP),
           amount AS (coalesce(v::VARCHAR, 'no')::INT), id AS (twice + 1), shop AS ('a'),
@@ -327,7 +327,7 @@ def test_parquet_refuses_a_number_of_39_digits(tmp_path):
     assert not visible(tmp_path / "o")
 
 
-def test_a_changed_script_completes_the_file_of_the_old_one(tmp_path):
+def test_pending_output_keeps_its_old_schema_when_a_job_resumes_with_a_new_one(tmp_path):
     script = """
         CREATE TABLE t (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 30,
                                         rows_per_second = {});
@@ -360,7 +360,7 @@ def submit(cluster, directory, name, script, *options):
     assert done.returncode == 0, done.stderr
 
 
-def test_a_job_reads_the_parts_of_a_message_and_looks_up_keys(tmp_path, fleet):
+def test_a_job_can_read_message_metadata_and_look_up_keys(tmp_path, fleet):
     submit(fleet, tmp_path, "parts", f"""
         CREATE TABLE asks (n BIGINT, k AS (_key), via AS (_headers['via']), sent AS (_timestamp))
           WITH (connector = 'queue');
@@ -383,7 +383,7 @@ def test_a_job_reads_the_parts_of_a_message_and_looks_up_keys(tmp_path, fleet):
     assert quorate(fleet, "cancel", "parts").returncode == 0
 
 
-def test_a_batch_looks_up_many_keys(tmp_path, fleet):
+def test_key_lookups_return_the_right_value_for_each_row_of_a_large_batch(tmp_path, fleet):
     node = fleet.running()[0]
     with Client(f"127.0.0.1:{node.http}") as keys:
         keys.put_many({f"square:{n}": str(n * n) for n in range(0, 1000, 2)})
@@ -395,7 +395,7 @@ def test_a_batch_looks_up_many_keys(tmp_path, fleet):
             None if n % 2 or n == 2 else n * n for n in range(1000)]
 
 
-def test_a_hash_cannot_be_looked_up(tmp_path, fleet):
+def test_a_lookup_of_a_key_that_holds_a_hash_fails_the_job(tmp_path, fleet):
     port = fleet.running()[0].resp
     with redis.Redis(port=port) as keys:
         keys.hset("fields", "a", "b")

@@ -77,7 +77,8 @@ def test_jobs_start_although_the_seed_node_of_their_worker_is_down(tmp_path, dir
         keep(cluster)
 
 
-def test_a_suspended_attempt_does_not_touch_the_file_of_the_next_one(tmp_path, directory, keep):
+def test_a_stale_job_process_cannot_corrupt_the_output_file_of_its_successor(
+        tmp_path, directory, keep):
     events = 20_000
     hot, _ = undisturbed(tmp_path, events)
     expected = sorted((tmp_path / "hot.json").read_text().splitlines())
@@ -223,8 +224,8 @@ def wait_until_taken(client, count):
 
 
 @pytest.mark.parametrize("partitions", [pytest.param(1, marks=pytest.mark.soak), 2])
-def test_a_suspended_attempt_takes_no_messages_from_the_next_one(tmp_path, directory, keep,
-                                                                 partitions):
+def test_a_stale_job_process_cannot_consume_the_messages_of_its_successor(
+        tmp_path, directory, keep, partitions):
     """Such messages would be redelivered to the next attempt after their windows have closed."""
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers, \
             redis.Redis(port=cluster.running()[0].resp, protocol=3,

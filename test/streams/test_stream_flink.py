@@ -219,7 +219,7 @@ def check_random_job(site, seed, refusals):
 
 
 @pytest.mark.soak
-def test_random_queries_are_right_or_refused(site):
+def test_random_queries_give_correct_results_or_are_refused(site):
     first = random.randrange(1 << 28)
     accepted = sum(check_random_job(site, seed, []) for seed in range(first, first + 4))
     assert accepted > QUERIES_PER_JOB
@@ -286,7 +286,7 @@ QUERIES = {
 
 
 @pytest.mark.soak
-def test_functions_and_options_mean_the_same_over_tls(site):
+def test_flink_over_tls_gives_the_same_results_as_the_native_engine(site):
     """The reference is the engine itself, which reads the same topic."""
     site.broker.create("e", 2)
     site.send("e", [{"id": i, "k": ["a", "a ", "ΟΔΟΣ İb", "😀'", "", None][i % 11 % 6],
@@ -370,7 +370,7 @@ def test_an_idle_partition_does_not_keep_windows_open(site):
 
 @pytest.mark.soak
 @pytest.mark.parametrize("seconds, total", [(1, 2), (3600, 3)])
-def test_a_total_starts_again_after_its_ttl(site, seconds, total):
+def test_a_running_sum_resets_when_its_state_ttl_expires(site, seconds, total):
     name = f"ttl{seconds}"
     site.broker.create(name)
     site.broker.create(f"{name}_out")
@@ -389,7 +389,7 @@ def test_a_total_starts_again_after_its_ttl(site, seconds, total):
 
 
 @pytest.mark.soak
-def test_json_in_a_column_of_text_is_printed_as_by_the_engine(site):
+def test_flink_formats_json_in_a_text_column_like_the_native_engine(site):
     chance = random.Random(1)
     floats = [float(f"{10 ** chance.uniform(-3, 7):.12g}") for _ in range(2000)]
     values = ['{"b": 1.5, "a": [0, -0.0, true]}', "1.50", '""',
@@ -468,7 +468,7 @@ def test_json_that_flink_would_misread_fails_the_job(site, line, said):
 @pytest.mark.soak
 @pytest.mark.parametrize("value", ["1.50", "1e3", "0.1234567890123456789012", "-0", "1e-400",
                                    r'"\u00e9"', r'"\/"'])
-def test_json_that_flink_cannot_print_as_the_engine_fails_the_job(site, value):
+def test_a_job_fails_on_json_that_flink_would_format_differently(site, value):
     assert "format differently" in error_of(site, "format = 'json'", f'{{"k": [{value}]}}', "k")
 
 

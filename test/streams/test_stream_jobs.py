@@ -96,7 +96,7 @@ def test_a_job_goes_on_with_a_changed_script(tmp_path, directory, keep):
         keep(cluster)
 
 
-def test_a_table_can_be_a_keyspace(tmp_path, directory, keep):
+def test_a_job_writes_all_its_rows_to_a_named_keyspace_despite_kills(tmp_path, directory, keep):
     """Writes are fenced as in the default keyspace, and no kill loses a row."""
     script = """
       CREATE TABLE numbers (n BIGINT) WITH (connector = 'generator', values = 'n', rows = 4000,
@@ -225,7 +225,7 @@ def test_a_savepoint_keeps_the_files_that_it_needs(tmp_path, directory, keep):
         keep(cluster)
 
 
-def test_flink_runs_a_job_and_the_cluster_follows_it(tmp_path, directory, keep):
+def test_the_cluster_tracks_the_status_of_a_job_that_runs_in_flink(tmp_path, directory, keep):
     with Gateway() as flink, Cluster(directory, count=1) as cluster, \
             Workers(cluster.start(), tmp_path) as workers:
         def start_over():
@@ -312,7 +312,7 @@ def test_jobs_in_flink_outlive_an_outage_of_the_gateway(tmp_path, directory, kee
         keep(cluster)
 
 
-def test_flink_gets_all_of_a_job_or_nothing(tmp_path, directory, keep):
+def test_a_job_is_refused_if_any_part_cannot_be_translated_for_flink(tmp_path, directory, keep):
     """test_stream_flink.py checks the results in a real Flink."""
     refused = [("watermark =", "settings = 'a=b', watermark =", "the Kafka setting a"),
                ("watermark =", "on_error = 'skip', watermark =", "the option on_error"),
@@ -383,7 +383,7 @@ def test_jobs_export_metrics(tmp_path, directory, keep):
         keep(cluster)
 
 
-def test_rows_that_are_in_no_result_are_counted(tmp_path, directory, keep):
+def test_late_rows_and_skipped_lines_are_counted_in_the_metrics(tmp_path, directory, keep):
     with Cluster(directory, count=1) as cluster, Workers(cluster.start(), tmp_path) as workers:
         workers.start()
         submit(cluster, tmp_path, "counts", """

@@ -104,7 +104,7 @@ def test_a_job_waits_for_its_topic_and_delivers_at_least_once(tmp_path, director
 TABLE = "CREATE TABLE t (a BIGINT) WITH (connector = 'kafka', {}); SELECT * FROM t;"
 
 
-def test_wrong_options_are_named(tmp_path):
+def test_the_error_names_a_missing_or_unknown_kafka_option(tmp_path):
     missing = run(tmp_path, TABLE.format("topic = 'x'"))
     assert missing.returncode == 1 and "needs the option brokers" in missing.stderr
     setting = run(tmp_path, TABLE.format("brokers = '127.0.0.1:1', settings = 'a.b=1'"))
@@ -112,7 +112,7 @@ def test_wrong_options_are_named(tmp_path):
 
 
 @pytest.mark.soak
-def test_a_topic_that_does_not_exist_is_named(tmp_path, broker):
+def test_a_bounded_read_of_a_missing_topic_fails_with_the_topic_name(tmp_path, broker):
     """Only a source without an end waits for its topic."""
     unknown = run(tmp_path, TABLE.format(
         f"brokers = '{broker.address}', topic = 'nowhere', stop = 'latest'"))
@@ -130,7 +130,7 @@ def test_each_row_is_written_once_whichever_process_is_killed(tmp_path, director
 
 
 @pytest.mark.soak
-def test_the_parts_of_a_message_are_columns(tmp_path, broker):
+def test_kafka_message_metadata_can_be_read_as_columns(tmp_path, broker):
     broker.create("parts", 2)
     producer = broker.producer()
     producer.send("parts", b"{}", key=b"k", partition=1, timestamp_ms=1767225600123,
@@ -190,7 +190,7 @@ def test_a_topic_gets_the_upserts_and_tombstones_of_a_result(tmp_path, broker):
 
 
 @pytest.mark.soak
-def test_an_old_checkpoint_does_not_repeat_its_rows(tmp_path, broker):
+def test_resuming_from_an_old_checkpoint_writes_no_duplicates_to_kafka(tmp_path, broker):
     """The brokers have no offset for the second topic, as if it had expired."""
     def run_job(options):
         return run(tmp_path, f"""

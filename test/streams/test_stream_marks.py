@@ -74,7 +74,7 @@ def jobs(tmp_path, cluster, client):
         yield Jobs(cluster, tmp_path)
 
 
-def test_a_job_does_not_start_from_a_state_older_than_its_sinks(tmp_path, client, jobs):
+def test_a_job_refuses_to_resume_from_a_state_older_than_its_output(tmp_path, client, jobs):
     script = COPY + views(
         board=("connector = 'sorted_set'", BEST), best=("connector = 'keys'", BEST),
         fields=("connector = 'hash'", BEST), sent=("connector = 'queue'", "FROM scores"),
@@ -108,7 +108,7 @@ def test_a_job_does_not_start_from_a_state_older_than_its_sinks(tmp_path, client
                and (tmp_path / "single").read_text().count("\n") == 3)
 
 
-def test_only_one_job_continues_from_a_state(client, jobs):
+def test_a_job_cannot_resume_after_another_job_has_taken_over_its_output(client, jobs):
     assert not jobs.start("blue", COPY)
     assert not jobs.start("green", COPY, "--from", "blue")
     client.xadd("scores", {"points": 1})
@@ -119,7 +119,7 @@ def test_only_one_job_continues_from_a_state(client, jobs):
     assert not jobs.start("other", COPY), "a stream may have several writers"
 
 
-def test_a_savepoint_does_not_skip_the_messages_of_a_queue(client, jobs):
+def test_a_savepoint_is_refused_if_queue_messages_were_consumed_after_it(client, jobs):
     script = SCORES.replace("'stream'", "'queue'") + views(o=("connector = 'keys'", "FROM scores"))
     assert not jobs.start("reader", script)
     old = jobs.save_after(0)
@@ -129,7 +129,7 @@ def test_a_savepoint_does_not_skip_the_messages_of_a_queue(client, jobs):
     assert not jobs.start("reader", script)
 
 
-def test_a_second_local_run_leaves_no_stale_member(tmp_path, cluster, client):
+def test_a_second_local_run_refuses_to_write_to_an_existing_sorted_set(tmp_path, cluster, client):
     script = (SCORES.replace("'stream'", "'stream', stop = 'latest'")
               + views(board=("connector = 'sorted_set'", BEST)))
     for turn, player in enumerate("ab"):
@@ -141,7 +141,7 @@ def test_a_second_local_run_leaves_no_stale_member(tmp_path, cluster, client):
     assert run(cluster, tmp_path, script).returncode == 0 and client.zrange("board", 0, -1) == ["b"]
 
 
-def test_an_aggregate_can_start_again_after_entries_were_trimmed(client, jobs):
+def test_a_job_that_failed_on_a_trimmed_stream_can_restart_under_a_new_name(client, jobs):
     """The test does what the error says."""
     script = COPY + views(board=("connector = 'sorted_set'", BEST))
     client.xadd("scores", {"player": "a", "points": 1})
@@ -164,7 +164,8 @@ def lead(client, player, points, total=None):
                == [(player, total or points)])
 
 
-def test_no_protocol_discards_a_checkpoint(tmp_path, cluster, client, jobs):
+def test_every_api_refuses_a_resubmission_that_would_discard_a_checkpoint(
+        tmp_path, cluster, client, jobs):
     assert not jobs.start("kept", BOARD)
     old = jobs.save_after(0)
     lead(client, "a", 1)
@@ -184,7 +185,7 @@ def test_no_protocol_discards_a_checkpoint(tmp_path, cluster, client, jobs):
     lead(client, "a", 2, total=3)
 
 
-def test_a_running_job_keeps_its_tables(tmp_path, cluster, client, jobs):
+def test_a_job_cannot_take_over_the_output_tables_of_a_running_job(tmp_path, cluster, client, jobs):
     assert not jobs.start("first", BOARD)
     lead(client, "a", 1)
     submit(cluster, tmp_path, "second", BOARD, "--from", "first")
@@ -202,7 +203,8 @@ def test_a_running_job_keeps_its_tables(tmp_path, cluster, client, jobs):
     lead(client, "a", 2, total=3)
 
 
-def test_a_takeover_that_cannot_fence_needs_a_confirmation(tmp_path, cluster, client, jobs):
+def test_a_local_run_needs_confirmation_to_reuse_the_output_of_a_cluster_job(
+        tmp_path, cluster, client, jobs):
     assert not jobs.start("earlier", BOARD)
     lead(client, "a", 1)
     assert quorate(cluster, "cancel", "earlier").returncode == 0
@@ -284,7 +286,8 @@ def test_a_job_fails_if_the_progress_marker_of_its_sink_is_deleted(client, jobs)
 @pytest.mark.parametrize("case", [
     ("allkeys-lru", "''board''", "evicts keys"),
     ("noeviction", "concat(''a'', player)[2:]", "must begin with 'a'")])
-def test_an_unsafe_sorted_set_is_refused(tmp_path, cluster, client, case):
+def test_a_sorted_set_sink_with_an_unsafe_key_or_eviction_policy_is_refused(
+        tmp_path, cluster, client, case):
     policy, key, said = case
     client.xadd("scores", {"player": "b", "points": 1})
     client.config_set("maxmemory-policy", policy)
@@ -294,7 +297,7 @@ def test_an_unsafe_sorted_set_is_refused(tmp_path, cluster, client, case):
     assert said in done.stderr
 
 
-def test_the_engine_prints_help_after_a_command():
+def test_the_worker_subcommand_prints_its_options_with_the_help_flag():
     assert b"Options of worker" in subprocess.check_output([ENGINE, "worker", "--help"])
 
 

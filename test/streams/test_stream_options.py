@@ -79,7 +79,7 @@ VALUES = [  # a type, the values that fit with their text in SQL, and those that
 
 
 @pytest.mark.parametrize("form", ["json", "nested", "csv"])
-def test_a_source_does_not_round(tmp_path, form):
+def test_a_source_rejects_numbers_that_it_would_have_to_round(tmp_path, form):
     script, expected = "", []
     for number, (kind, fitting, others) in enumerate(VALUES):
         line = {"json": '{{"v": {}}}\n', "nested": '{{"v": [{{"w": {}}}]}}\n', "csv": "{}\n"}[form]
@@ -103,7 +103,7 @@ def test_a_fraction_in_an_integer_column_fails_the_job(tmp_path):
     "INSERT INTO o SELECT 'k', {} FROM e", "INSERT INTO o (v, k) SELECT {}, 'k' FROM e",
     "INSERT INTO o BY NAME SELECT {} AS v, 'k' AS k FROM e",
     "WITH c AS (SELECT 'k', {} FROM e) INSERT INTO o FROM c"])
-def test_a_sink_does_not_round(tmp_path, insert):
+def test_a_sink_rejects_numbers_that_it_would_have_to_round(tmp_path, insert):
     script = STDIN + "CREATE TABLE o (k VARCHAR, v BIGINT) WITH (connector = 'stdout');" + insert
     assert "the value 1.5 does not fit the column v" in refusal(
         tmp_path, script.format("n / 2"), '{"n": 3}')
@@ -119,7 +119,7 @@ def test_a_time_zone_offset_is_applied_by_default(tmp_path, options, hour):
     assert rows(run(tmp_path, script, '{"t": "2026-01-01T10:00:00Z"}')) == [(10,)]
 
 
-def test_the_placeholder_of_debezium_does_not_replace_a_value(tmp_path):
+def test_a_debezium_placeholder_for_an_unavailable_value_fails_the_job(tmp_path):
     event = json.dumps({"op": "u", "after": {"id": 1, "text": "__debezium_unavailable_value"}})
     script = "CREATE TABLE t ({}) WITH (connector = 'stdin', format = 'debezium'); FROM t"
     assert "REPLICA IDENTITY FULL" in refusal(
@@ -127,7 +127,7 @@ def test_the_placeholder_of_debezium_does_not_replace_a_value(tmp_path):
     assert rows(run(tmp_path, script.format("id INT PRIMARY KEY"), event)) == [(1,)]
 
 
-def test_a_setting_of_the_parser_applies_to_its_own_script(tmp_path):
+def test_a_set_statement_takes_effect_and_must_precede_the_first_stream(tmp_path):
     setting, query = "SET integer_division = true;", "SELECT n / 2 AS half FROM e;"
     assert json.loads(run(tmp_path, setting + STDIN + query, '{"n": 7}').stdout) == {"half": 3}
     assert "before the first stream" in refusal(tmp_path, STDIN + setting + query)

@@ -130,7 +130,7 @@ def test_each_query_gives_the_expected_rows(tmp_path, name):
     assert is_live(tmp_path, table() + query) == live
 
 
-def test_a_session_without_a_stream_is_refused_before_the_job_runs(tmp_path):
+def test_a_session_window_without_event_time_is_refused_during_planning(tmp_path):
     done = engine(tmp_path, table() + "WITH c AS (FROM a ORDER BY n LIMIT 5) "
                   "FROM session(c, t, INTERVAL 1 SECOND, n)", "explain")
     assert done.stderr.startswith("job.sql:2:1: a session must use the event"), done.stderr
@@ -143,7 +143,7 @@ def test_an_as_of_join_keeps_the_newest_row_of_each_key(tmp_path):
     assert run(tmp_path, script) == [(n, min(n, 2 + n % 2)) for n in range(60)]
 
 
-def test_a_join_keeps_the_matches_of_rows_that_wait_in_an_earlier_join(tmp_path):
+def test_chained_joins_lose_no_matches_when_the_first_join_lags(tmp_path):
     """The first join is slow and has long pauses, while the second is fast."""
     script = table("n, epoch_ms(n)", 30_000, "keep = '1 second'") + """
         SELECT count(*) FROM a x JOIN a y ON x.n % 5 = y.n % 5 AND x.t - y.t = INTERVAL 0 SECOND
@@ -178,7 +178,7 @@ def test_a_join_needs_no_more_memory_for_a_longer_backlog(tmp_path):
     assert megabytes(1_200_000) < megabytes(200_000) + 40
 
 
-def test_a_job_continues_with_other_options_of_its_table(tmp_path):
+def test_a_job_resumes_with_changed_table_options_but_not_a_new_time_column(tmp_path):
     def script(options):
         return ("CREATE TABLE a (n BIGINT, t TIMESTAMP, u TIMESTAMP) "
                 f"WITH (connector = 'file', path = 'a.json', {options}); SELECT n FROM a")
@@ -191,7 +191,7 @@ def test_a_job_continues_with_other_options_of_its_table(tmp_path):
     assert "the table a has changed since the checkpoint" in done.stderr
 
 
-def test_a_generator_continues_at_another_rate(tmp_path):
+def test_a_generator_resumed_at_another_rate_emits_each_row_once(tmp_path):
     def script(rate):
         return (table(rows=5000, options=f"rows_per_second = {rate}") +
                 "CREATE TABLE b (n BIGINT) WITH (connector = 'file', path = 'b.json');"
@@ -227,7 +227,8 @@ def test_submit_refuses_a_query_that_never_gives_a_row(tmp_path, query, is_refus
 
 
 @pytest.mark.parametrize("batches", [3, 12])
-def test_a_backlog_in_a_queue_with_partitions_is_not_late(tmp_path, directory, keep, batches):
+def test_the_backlog_of_a_partitioned_queue_is_not_dropped_as_late(
+        tmp_path, directory, keep, batches):
     """Batches go round-robin to four partitions, so three batches leave one partition empty."""
     size = 1000
     (tmp_path / "job.sql").write_text("""
@@ -257,7 +258,7 @@ def test_a_backlog_in_a_queue_with_partitions_is_not_late(tmp_path, directory, k
     ("FROM session(a, t, INTERVAL 1 DAY, n % 2)", 2),
     ("SELECT count(*) FROM tumble(c, t, INTERVAL 1 DAY)", 15),
     ("FROM a x JOIN (FROM a WHERE t IS NOT NULL) y ON x.n = y.n WHERE x.t IS NULL", 2)])
-def test_the_rows_without_a_time_are_counted(tmp_path, query, count, rate):
+def test_a_job_reports_how_many_rows_have_a_null_event_time(tmp_path, query, count, rate):
     script = table("n, CASE WHEN n < 18 THEN epoch_ms(n) END",
                    options=f"rows_per_second = {rate}, keep = '1 day'")
     done = engine(tmp_path, script + "WITH c AS (SELECT y.t FROM a x LEFT JOIN "
@@ -297,12 +298,12 @@ def test_sessions_that_close_together_are_written_in_order_of_their_end(tmp_path
     (f"SELECT k, v FROM ({LAST.format(0, 'a')}) JOIN range(2) ON true", "two rows of the result"),
     (f"{LAST.format(0, 'a')} UNION ALL {LAST.format(0, 'slow')}", "two rows of the result"),
     (f"{LAST.format(0, 'a')} UNION ALL SELECT 1, n FROM a", "have no common order")])
-def test_rows_that_end_together_do_not_replace_each_other(tmp_path, query, error):
+def test_rows_with_the_same_key_and_window_end_fail_the_job(tmp_path, query, error):
     done = engine(tmp_path, table() + KEYED + query, "run")
     assert done.returncode == 1 and error in done.stderr, done.stderr
 
 
-def test_windows_that_wait_for_another_part_of_a_union_are_in_the_checkpoint(tmp_path):
+def test_a_union_with_one_slow_input_loses_no_window_across_restarts(tmp_path):
     script = (table(options="rows_per_second = 1000") + KEYED +
               f"{LAST.format(0, 'a')} UNION ALL {LAST.format(1, 'slow')}")
     script = script.replace("'stdout'", "'file', path = 'b'").replace(
@@ -320,7 +321,7 @@ def test_windows_that_wait_for_another_part_of_a_union_are_in_the_checkpoint(tmp
 @pytest.mark.parametrize("rest", [
     "JOIN fixed ON n = x", "WHERE n IN (FROM fixed)", "LEFT JOIN fixed ON n = x AND x % 2 = 0",
     "WHERE EXISTS (FROM fixed WHERE x > n)", "ASOF JOIN fixed ON -n >= -x"])
-def test_the_last_event_of_a_key_is_written_last_after_a_join_with_a_fixed_table(tmp_path, rest):
+def test_a_join_with_a_static_table_preserves_the_order_of_events(tmp_path, rest):
     done = engine(tmp_path, table(options="rows_per_second = 0") +
                   "CREATE TABLE fixed AS SELECT 9999 - range AS x FROM range(10000);" +
                   KEYED + "SELECT 0, n FROM a " + rest, "run")

@@ -106,7 +106,8 @@ def test_only_the_rows_that_fail_are_skipped(tmp_path, batch):
     ("STRUCT(a BIGINT[])", "kept[0] = x; return {'a': kept}", ""),
     ("BIGINT[][]", "kept[0] = x; yield kept; kept[0] = -1", ""),
     ("BIGINT[]", "for kept[0] in x: yield kept", "batch = true")])
-def test_a_function_may_use_its_result_again(tmp_path, kind, body, options):
+def test_a_python_function_can_reuse_the_mutable_object_that_it_returns(
+        tmp_path, kind, body, options):
     definition = function(f"f(x BIGINT) RETURNS {kind}", body, options)
     done = run(tmp_path, NUMBERS.format(3) + definition.replace("def f", "kept = [0]\ndef f")
                + "SELECT f(n) AS r FROM t")
@@ -184,7 +185,7 @@ def run_example(directory, name, *nodes):
 
 
 @pytest.mark.parametrize("name", ["slow", "latency", "words"])
-def test_the_examples_give_what_plain_python_computes(tmp_path, name):
+def test_the_example_jobs_give_the_same_results_as_plain_python(tmp_path, name):
     run_example(tmp_path, name)
 
 
@@ -234,7 +235,7 @@ def test_a_key_that_is_not_a_string_needs_a_declared_type(tmp_path):
 
 
 @pytest.mark.parametrize("parallel", [1, 2])
-def test_a_step_runs_once_for_all_of_its_readers(tmp_path, parallel):
+def test_a_map_step_with_several_consumers_runs_once_per_row(tmp_path, parallel):
     job = streams.Job("shared")
     named = source(job, tmp_path, "in", range(300)).map(lambda row: {"id": uuid.uuid4().hex},
                                                         {"id": str})
@@ -247,7 +248,7 @@ def test_a_step_runs_once_for_all_of_its_readers(tmp_path, parallel):
     assert len(set(a)) == 300 and a == b == c and len(d) == 3 and set(d) < set(a)
 
 
-def test_streams_are_united_and_reduced(tmp_path):
+def test_a_windowed_reduce_over_a_union_sees_the_rows_of_both_streams_in_order(tmp_path):
     job = streams.Job("reduced")
     both = source(job, tmp_path, "a", range(0, 20, 2)).union(
         source(job, tmp_path, "b", range(1, 20, 2)))
@@ -339,11 +340,11 @@ def submit(cluster, directory, name, body, *options):
     assert done.returncode == 0, done.stderr
 
 
-def test_a_job_of_the_builder_runs_in_a_cluster(tmp_path, fleet):
+def test_a_job_built_in_python_runs_in_a_cluster(tmp_path, fleet):
     run_example(tmp_path, "latency", f"127.0.0.1:{fleet[0].running()[0].http}")
 
 
-def test_the_builder_checks_a_job_and_knows_its_keys_and_steps(fleet):
+def test_a_job_built_in_python_writes_composite_keys_and_shows_its_steps_in_status(fleet):
     node = fleet[0].running()[0]
     nodes = f"127.0.0.1:{node.http}"
 
@@ -390,14 +391,15 @@ def test_a_job_begins_with_a_savepoint_that_the_client_has_made(fleet):
     ("raises", "raise KeyError('no such thing')", "Traceback.*line 5, in f.*no such thing"),
     ("crashes", "os.abort()", "died of signal 6"),
     ("grows", "x = b'x' * (500 << 20); time.sleep(99)", "more than 400 MiB of memory")])
-def test_a_function_fails_its_job_and_not_the_worker(tmp_path, fleet, name, body, said):
+def test_a_failing_python_function_fails_its_job_but_the_worker_survives(
+        tmp_path, fleet, name, body, said):
     cluster, workers = fleet
     submit(cluster, tmp_path, name, body)
     assert re.search(said, wait_for(cluster, name, "failed")["error"], re.DOTALL)
     assert workers.running[0].poll() is None
 
 
-def test_a_function_that_hangs_ends_with_its_job(tmp_path, fleet):
+def test_cancelling_a_job_kills_its_hung_python_function(tmp_path, fleet):
     mark = tmp_path / "pid"
     submit(fleet[0], tmp_path, "hangs", f"os.symlink(f'/proc/{{os.getpid()}}/cwd', '{mark}'); "
                                         "time.sleep(999)")
@@ -406,7 +408,7 @@ def test_a_function_that_hangs_ends_with_its_job(tmp_path, fleet):
     wait_until(lambda: not mark.exists())
 
 
-def test_a_function_does_not_find_the_secrets_of_its_worker(tmp_path, fleet):
+def test_a_python_function_inherits_no_secrets_or_descriptors_from_its_worker(tmp_path, fleet):
     submit(fleet[0], tmp_path, "curious",
            "return repr([os.environ, sorted(os.listdir('/proc/self/fd'))])")
     wait_for(fleet[0], "curious", "finished")

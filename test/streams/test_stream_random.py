@@ -170,7 +170,7 @@ def check_jobs(directory, first, count):
     return right
 
 
-def test_random_queries_are_right_or_refused(tmp_path, rounds):
+def test_random_queries_give_correct_results_or_are_refused(tmp_path, rounds):
     jobs = rounds(200, quick=len(KINDS))
     right = check_jobs(tmp_path, random.randrange(1 << 28) * len(MODES), jobs)
     assert len(right) > 0.8 * jobs * QUERIES_PER_JOB

@@ -109,7 +109,8 @@ def test_a_restart_does_not_repeat_the_entries_of_its_checkpoint(tmp_path, clust
 
 
 @pytest.mark.parametrize("choice, entries", [(0, 10), (1, 5)])
-def test_a_restart_without_its_counter_is_refused(tmp_path, cluster, client, choice, entries):
+def test_a_job_refuses_to_resume_if_its_count_of_written_entries_was_deleted(
+        tmp_path, cluster, client, choice, entries):
     def run_job():
         return run(cluster, tmp_path, """
           CREATE TABLE t (n BIGINT) WITH (connector = 'stream', stream = 'in', stop = 'latest');
@@ -257,7 +258,8 @@ FROM z;""")
 
 
 @pytest.mark.parametrize("connector", ["stream", "hash"])
-def test_the_rows_of_a_checkpoint_keep_their_fields(tmp_path, cluster, client, connector):
+def test_rows_replayed_from_a_checkpoint_keep_their_original_columns(
+        tmp_path, cluster, client, connector):
     """A restart writes these rows again, even if the script has other columns by then."""
     add(client, "in", [{"n": n} for n in range(2100)])  # the last checkpoint has the second page
     for columns in ("n, 2 AS old", "n, 3 AS new, 4 AS more"):
@@ -271,7 +273,7 @@ def test_the_rows_of_a_checkpoint_keep_their_fields(tmp_path, cluster, client, c
     assert last == {"n": "2099", "old": "2"} and client.xlen("o") in (0, 2100)
 
 
-def test_values_keep_their_types_in_fields(tmp_path, cluster, client):
+def test_typed_values_round_trip_through_redis_stream_and_hash_fields(tmp_path, cluster, client):
     entry = {"id": "7", "text": 'a,"b"\n1', "digits": "007", "empty": "", "ok": "true", "x": "1.5",
              "tags": '["a","b"]', "seen": "2026-01-01 10:00:00"}
     client.xadd("in", {**entry, "unused": b"\xff"}, id="5000-1")
@@ -342,7 +344,7 @@ def test_only_one_job_may_read_a_queue(tmp_path, cluster, client):
         wait_until(lambda: client.get("c:all") == "1")
 
 
-def test_a_job_does_not_renew_its_claim_on_a_queue_that_it_has_left(tmp_path, cluster, client):
+def test_a_resubmitted_job_does_not_renew_the_lock_on_its_previous_queue(tmp_path, cluster, client):
     def holder(queue):
         fields = client.execute_command("LOCK.INFO", f"stream/queue/{queue}") or []
         return str(fields).partition("stream/default/moving")[2].partition("'")[0]
@@ -356,7 +358,7 @@ def test_a_job_does_not_renew_its_claim_on_a_queue_that_it_has_left(tmp_path, cl
         assert holder("first") != holder("second"), "one lease would cover both claims"
 
 
-def test_restarts_make_no_dead_letters(tmp_path, cluster, client):
+def test_a_job_restart_moves_no_messages_to_the_dead_letter_queue(tmp_path, cluster, client):
     client.execute_command("QUEUE.SET", "fragile", "DELIVERIES", 1)
     client.execute_command("QUEUE.PRODUCEMANY", "fragile", *['{"n": 1}'] * 100)
     with Workers(cluster, tmp_path) as workers:

@@ -42,7 +42,7 @@ def changing_table(directory, query):
 
 
 @pytest.mark.parametrize("key, group_by", [("k", "GROUP BY k"), ("0", "")])
-def test_sums_are_those_of_sqlite_after_each_change(tmp_path, key, group_by):
+def test_incremental_sums_match_sqlite_after_each_change(tmp_path, key, group_by):
     query = (f"SELECT {key}, count(*), count(m), sum(n), sum(m), sum(n) FILTER (WHERE id < 2) "
              f"FROM t {group_by}")
     chance, batch = random.Random(1), sqlite3.connect(":memory:")
@@ -60,7 +60,7 @@ def test_sums_are_those_of_sqlite_after_each_change(tmp_path, key, group_by):
             send(changes, batch.execute(query).fetchall())
 
 
-def test_a_change_does_not_read_the_other_rows_of_its_group(tmp_path):
+def test_updating_one_row_does_not_recompute_the_sum_of_its_whole_group(tmp_path):
     """The hash makes each row expensive. Recomputing would cost more than loading the table."""
     count = 20_000
     query = "SELECT sum(n), count(sha256(repeat(k, 1000))) FROM t"

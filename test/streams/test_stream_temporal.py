@@ -65,7 +65,8 @@ def test_an_event_joins_the_row_version_that_was_valid_at_its_time(tmp_path, for
 
 @pytest.mark.parametrize("left, key, first", [
     ("(FROM orders ORDER BY id DESC LIMIT 900)", "p.item", 2100), ("orders", "abs(p.item)", 0)])
-def test_changing_rows_and_other_conditions_give_an_updating_result(tmp_path, left, key, first):
+def test_a_temporal_join_that_emits_retractions_has_the_correct_final_result(
+        tmp_path, left, key, first):
     expected, found = make_changes(tmp_path), collections.Counter()
     right = AS_OF.replace("p.item", key)
     done = run(tmp_path, PRICES.format(DEBEZIUM) + ORDERS.format(10_000) +
@@ -76,7 +77,7 @@ def test_changing_rows_and_other_conditions_give_an_updating_result(tmp_path, le
     assert found == collections.Counter(list(expected.items())[first:])
 
 
-def test_several_keys_can_match_as_of_a_time(tmp_path):
+def test_a_temporal_join_on_a_non_key_column_returns_all_matching_rows(tmp_path):
     write(tmp_path, [{"item": item, "price": price, "since": since}
                      for item, price, since in [(0, 1, 0), (1, 1, 50), (0, 9, 100), (1, 9, 200)]])
     query = (PRICES.format("changes = 'upsert', timestamps = 'ms'") + ORDERS.format(0)
@@ -87,7 +88,7 @@ def test_several_keys_can_match_as_of_a_time(tmp_path):
 
 
 @pytest.mark.parametrize("parallel", ["1", "2"])
-def test_row_versions_survive_kills_and_the_keep_option(tmp_path, parallel):
+def test_a_temporal_join_stays_correct_despite_kills_and_short_retention(tmp_path, parallel):
     expected = make_changes(tmp_path)
     (tmp_path / "job.sql").write_text(
         PRICES.format(DEBEZIUM + ", keep = '1 second'") + ORDERS.format(2000) + f"""
@@ -114,7 +115,7 @@ def test_a_change_with_an_earlier_time_still_replaces_the_row(tmp_path):
                         (14, 2, 50)]
 
 
-def test_a_deletion_has_the_time_of_its_arrival(tmp_path):
+def test_a_temporal_join_by_arrival_time_does_not_match_deleted_rows(tmp_path):
     write(tmp_path, [{"item": 0, "price": 1}, {"item": 1, "price": 2},
                      {"item": 0, "_deleted": True}])
     found = rows(run(tmp_path, """

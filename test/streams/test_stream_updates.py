@@ -59,7 +59,7 @@ def test_a_table_with_a_key_gets_upserts_and_deletions(tmp_path):
         assert send(1, ("a", 5)) == ["a,6,true"]
 
 
-def test_a_row_that_reads_the_clock_is_retracted_as_it_was_written(tmp_path):
+def test_a_retraction_repeats_the_original_value_of_the_now_function(tmp_path):
     with conversation(tmp_path, ORDERS.format("") +
                       "SELECT sum(n), now() FROM orders GROUP BY who") as send:
         lines = send(1, ("a", 1)) + send(2, ("a", 2))
@@ -73,7 +73,7 @@ def test_a_row_that_reads_the_clock_is_retracted_as_it_was_written(tmp_path):
     "= count(*) OVER (PARTITION BY who)",
     "SELECT who, n FROM orders QUALIFY row_number() OVER (PARTITION BY who ORDER BY -n) = 1",
     "SELECT who, o.n FROM orders o LEFT JOIN (FROM orders WHERE n < 0) USING (who)"])
-def test_an_idle_key_is_deleted_and_begins_again(tmp_path, query):
+def test_an_idle_key_is_deleted_after_its_ttl_and_its_aggregate_resets(tmp_path, query):
     with conversation(tmp_path, ORDERS.format(", state_ttl = '10 seconds'") + query) as send:
         assert send(1, ("a", 1, 0)) == ['{"who":"a","n":1}']
         assert send(1, ("b", 2, 9)) == ['{"who":"b","n":2}']
@@ -142,7 +142,8 @@ def test_a_limit_ends_a_job_whose_input_has_no_end(tmp_path, threads):
     ("SELECT x.n FROM x JOIN x y USING (n)", [(0,), (1,)]),
     ("SELECT sum(n) FROM x", [(1,)]),
     ("SELECT count(*) FROM tumble(x, t, INTERVAL 1 DAY) GROUP BY window_end", [(2,)])])
-def test_a_limit_ends_the_input_of_downstream_clauses(tmp_path, query, rows, threads):
+def test_a_query_over_a_limited_subquery_of_an_endless_stream_terminates(
+        tmp_path, query, rows, threads):
     script = ENDLESS.format(", watermark = 't', rows_per_second = 100")
     found = run(tmp_path, f"{script} WITH x AS (FROM a LIMIT 2) {query}", "--parallel", threads)
     assert found == rows if threads == "1" else len(found) == len(rows)
@@ -243,7 +244,7 @@ def test_each_query_form_behaves_as_the_guide_says(tmp_path):
     assert list(zip((query for query, _ in forms), found)) == forms
 
 
-def test_keys_have_the_running_totals_whichever_worker_is_killed(tmp_path, directory, keep, rounds):
+def test_running_totals_stay_correct_while_workers_are_killed(tmp_path, directory, keep, rounds):
     """The second table has only the customers with an odd total, so its keys come and go."""
     script = """
         CREATE TABLE orders (customer BIGINT, amount BIGINT) WITH (connector = 'queue');

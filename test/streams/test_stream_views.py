@@ -35,7 +35,7 @@ def results_in(directory):
 
 
 @pytest.mark.parametrize("parallel", ["1", "2"])
-def test_a_materialized_view_gives_the_rows_of_a_view_despite_kills(tmp_path, parallel):
+def test_a_materialized_view_matches_a_plain_view_despite_kills(tmp_path, parallel):
     rows(run(tmp_path, EVENTS.format(0) + QUERIES.format("")))
     expected = results_in(tmp_path)
     (tmp_path / "job.sql").write_text(EVENTS.format(1500) + QUERIES.format("MATERIALIZED"))
@@ -54,7 +54,7 @@ def test_a_materialized_view_gives_the_rows_of_a_view_despite_kills(tmp_path, pa
 @pytest.mark.parametrize("old, new, said", [
     ("n % 2 AS k", "(n % 2)::VARCHAR AS k", "the query into o has changed"),
     ("'file', path = 'o'", "'stdout'", "the table o has changed its connector")])
-def test_a_checkpoint_does_not_fit_another_view_or_connector(tmp_path, old, new, said):
+def test_a_checkpoint_is_refused_after_a_view_or_connector_has_changed(tmp_path, old, new, said):
     script = EVENTS.format(0) + """
         CREATE MATERIALIZED VIEW v AS SELECT n % 2 AS k FROM e;
         CREATE MATERIALIZED VIEW o WITH (connector = 'file', path = 'o') AS

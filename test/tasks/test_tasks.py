@@ -112,7 +112,7 @@ def test_the_async_client_submits_awaits_and_cancels_runs(shared, workers):
     assert workers
 
 
-def test_commands_wait_for_a_run_longer_than_the_limit_of_a_request(shared):
+def test_waiting_for_a_run_can_outlast_the_request_timeout(shared):
     run_cli(shared, "runs", "submit", "long", "--pool", "none", input="make check\n")
     waiting = [subprocess.Popen([BINARY, "runs", verb, "long", "--pool", "none", "--timeout", "5s",
                                  "--node", ",".join(nodes_of(shared))],
@@ -154,7 +154,7 @@ def test_the_command_line_works_as_its_help_says(shared):
     assert run_cli(shared, "runs", "show", "cli", "--pool", "none").returncode == 1
 
 
-def test_events_resume_at_any_node(shared):
+def test_a_task_event_stream_resumes_at_any_node_without_gaps_or_duplicates(shared):
     """A client that reconnects to the server-sent events sees each completion once."""
     clients = [node.client(30) for node in shared.running()]
     clients[0].call("PUT", "/v1/workers/sse", json.dumps({"cpu": 9, "pool": "sse"}))

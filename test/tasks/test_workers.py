@@ -133,7 +133,7 @@ def test_a_command_whose_submission_has_no_response_runs_once(fleet, shared, tmp
         assert time.monotonic() > proxy.begun + 3
 
 
-def test_many_commands_share_the_workers(fleet):
+def test_concurrent_remote_commands_each_return_their_output(fleet):
     numbers = "\n".join(map(str, range(40)))
     done = subprocess.run(["xargs", "-P", "8", "-I", "{}", BINARY, "exec", "--", "sh", "-c",
                            "echo {}; exit 0"], input=numbers, capture_output=True, text=True,
@@ -298,7 +298,7 @@ def test_a_task_cannot_read_the_token_of_its_worker(shared, tmp_path):
     assert secret not in done.stdout
 
 
-def test_idle_connections_do_not_keep_clients_from_the_output(shared, tmp_path):
+def test_idle_connections_to_a_worker_do_not_block_output_delivery(shared, tmp_path):
     with Fleet(shared, tmp_path, 1, "--pool", "idle") as fleet, contextlib.ExitStack() as idle:
         assert fleet.exec("--pool", "idle", "--", "true").returncode == 0
         host, port = fleet.get("/v1/workers?pool=idle")["workers"][0]["address"].split(":")
@@ -327,7 +327,7 @@ def test_a_killed_worker_leaves_no_process_and_its_task_runs_elsewhere(fleet, tm
     assert "the worker was lost; the command runs again on" in errors
 
 
-def test_the_rest_of_an_output_comes_from_the_cluster_when_the_worker_is_gone(fleet):
+def test_the_client_gets_the_output_tail_from_the_cluster_if_the_worker_dies(fleet):
     """The client's output is not read, so most of it is still on the worker when that dies."""
     ended = fleet.ended_tasks()
     running = fleet.start_exec("--", "seq", "3000000")
@@ -364,7 +364,7 @@ def test_a_worker_that_is_told_to_stop_delivers_the_output_first(fleet):
     assert [worker.process.wait(20) for worker in fleet.workers] == [0, 0]
 
 
-def test_an_output_that_the_worker_has_cut_comes_from_the_cluster(shared, tmp_path):
+def test_output_truncated_on_the_worker_is_fetched_from_the_cluster(shared, tmp_path):
     with Fleet(shared, tmp_path, 1, "--cpu", "1", "--keep-output", "20k") as fleet:
         script = "echo begin; sleep 0.5; seq 5000; seq 5001 9000 >&2; exit 3"
         done = fleet.exec("--", "sh", "-c", script)

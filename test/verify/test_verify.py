@@ -121,7 +121,7 @@ def add_an_unknown_write_without_effect(operations):
                        "steps": [{"kind": "append", "key": "list-0-0", "value": "never"}]})
 
 
-def test_recorded_histories_pass(checker, recorded):
+def test_the_checker_accepts_histories_recorded_from_a_real_cluster(checker, recorded):
     assert set(judge(checker, recorded.histories).values()) == {"passed"}
     assert not recorded.lost()
 
@@ -152,7 +152,7 @@ def test_a_tampered_history_gets_the_expected_verdict(checker, recorded, name, p
     assert judge(checker, {name: operations}) == {name: verdict}
 
 
-def test_a_search_that_does_not_end_is_undecided(checker):
+def test_the_checker_reports_undecided_when_it_times_out(checker):
     operations = [{"begin": 0, "end": None,
                    "steps": [{"kind": "append", "key": "a", "value": str(n)}]} for n in range(30)]
     operations.append({"begin": 1, "end": 2,
