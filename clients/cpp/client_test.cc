@@ -141,7 +141,7 @@ TEST(wire_client, a_request_whose_response_was_lost_is_retried_with_the_same_id_
   EXPECT_NE(node.heard().back()[1], heard[0][1]) << "another call has another id";
 }
 
-TEST(wire_client, a_fence_is_sent_before_the_request_id_and_a_fenced_write_fails_its_precondition) {
+TEST(wire_client, a_fencing_token_is_sent_before_the_request_id_and_its_rejection_is_returned) {
   FakeNode node(in_order({"+OK\r\n", "-PRECONDITION fenced off: ...\r\n"}));
   const auto client = client_of(node);
   SetOptions options;
@@ -208,7 +208,7 @@ TEST(wire_client, a_write_fails_as_unavailable_if_no_node_is_reachable) {
   EXPECT_EQ(client->set("k", "v").wait().status().code(), Code::kUnavailable);
 }
 
-TEST(wire_client, a_command_of_unknown_effect_is_not_sent_twice) {
+TEST(wire_client, a_raw_command_is_not_resent_after_its_response_was_lost) {
   FakeNode node(in_order({""}));
   const auto client = client_of(node);
   EXPECT_EQ(client->command({"FLUSHALL"}).wait().status().code(), Code::kUnknownOutcome);
@@ -277,7 +277,7 @@ Task<int64_t> add_six(Client& client) {
   co_return co_await add_three(client);
 }
 
-TEST(wire_client, coroutines_wait_for_calls_and_for_each_other) {
+TEST(wire_client, a_coroutine_can_await_client_calls_and_other_coroutines) {
   FakeNode node(
       [count = 0](const auto&) mutable { return ":" + std::to_string(++count) + "\r\n"; });
   const auto client = client_of(node);

@@ -275,7 +275,7 @@ TEST_F(RemoteLocks, a_barrier_blocks_until_all_participants_have_arrived) {
   EXPECT_EQ(Barrier(*client, "none", 0).wait(Duration()).status().code(), Code::kInvalidArgument);
 }
 
-TEST_F(RemoteLocks, a_late_write_is_refused_by_its_fence) {
+TEST_F(RemoteLocks, a_write_with_a_stale_fencing_token_is_refused) {
   const auto client =
       Client::connect({.nodes = {"127.0.0.1:" + std::to_string(database_->resp_port())}}).value();
   const auto a = session();
@@ -385,7 +385,7 @@ TEST_F(RemoteLocks, a_session_is_not_served_by_another_cluster_at_its_address) {
 
 // A waiting connection carries no traffic. If the client dropped it as dead, the second waiter
 // would get the lock first.
-TEST_F(RemoteLocks, a_long_wait_keeps_its_place_while_its_node_lives) {
+TEST_F(RemoteLocks, a_lock_waiter_keeps_its_queue_position_beyond_the_connection_idle_timeout) {
   const auto a = session();
   const auto c = session();
   cluster_.silence_max = Duration::seconds(1);  // a wait may be silent for another 7 s

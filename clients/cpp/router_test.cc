@@ -53,7 +53,7 @@ TEST(wire_router, retries_and_calls_without_a_key_go_to_the_nodes_round_robin) {
   EXPECT_NE(router.pick(-1, 0), router.pick(-1, 0));
 }
 
-TEST(wire_router, a_sticky_router_tries_all_seeds_before_each_discovered_node) {
+TEST(wire_router, failover_retries_all_seed_nodes_before_each_discovered_node) {
   Router router(kSeeds, true);
   Reply line = range(0, 16383, "c", 3);
   line.items.push_back(array({text("d"), integer(4)}));  // a node that leads no slots

@@ -47,7 +47,7 @@ TEST_F(Embedded, written_keys_survive_a_restart) {
   EXPECT_EQ(database->get("a").status().code(), Code::kNotFound);
 }
 
-TEST_F(Embedded, conditions_idempotency_keys_and_expiry_work) {
+TEST_F(Embedded, writes_respect_conditions_idempotency_keys_and_ttls) {
   const std::unique_ptr<Database> database = open();
   EXPECT_TRUE(database->put("k", "1", {.if_absent = true}).ok());
   EXPECT_EQ(database->put("k", "2", {.if_absent = true}).status().code(), Code::kAlreadyExists);
@@ -61,7 +61,7 @@ TEST_F(Embedded, conditions_idempotency_keys_and_expiry_work) {
   EXPECT_EQ(database->put("", "x").status().code(), Code::kInvalidArgument);
 }
 
-TEST_F(Embedded, the_loop_takes_many_writes_without_a_thread_switch_each) {
+TEST_F(Embedded, many_asynchronous_writes_can_be_started_from_the_event_loop_thread) {
   const std::unique_ptr<Database> database = open();
   std::promise<void> all;
   int left = 1'000;

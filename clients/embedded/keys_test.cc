@@ -85,7 +85,7 @@ TEST_F(EmbeddedKeys, every_kind_of_write_is_applied_once_per_idempotency_key) {
   }
 }
 
-TEST_F(EmbeddedKeys, batches_go_to_all_groups) {
+TEST_F(EmbeddedKeys, many_keys_can_be_written_touched_read_and_removed_in_one_call_each) {
   Database::Pairs pairs;
   Keys keys;
   for (int i = 0; i < 100; ++i) {

@@ -185,7 +185,7 @@ TEST_F(EmbeddedLocks, locks_of_other_owners_can_be_inspected_and_force_released)
   EXPECT_EQ(seen, "team/x");
 }
 
-TEST_F(EmbeddedLocks, a_session_renews_its_lease_and_ends_with_its_owner) {
+TEST_F(EmbeddedLocks, a_session_renews_its_lease_and_loses_its_locks_when_its_owner_is_closed) {
   std::atomic<int> told = 0;
   const auto a = session({.owner = "a", .lease = Duration::seconds(3), .on_lost = [&] { ++told; }});
   const Result<LockGuard> held = a->acquire("x");

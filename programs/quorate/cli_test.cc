@@ -164,7 +164,7 @@ TEST(commands, a_usage_error_points_to_the_help) {
 
 // The condition is checked per request, so a second request could be rejected after the first was
 // stored.
-TEST(commands, items_under_one_condition_must_fit_into_one_request) {
+TEST(commands, a_conditional_put_many_is_refused_if_it_exceeds_one_request) {
   const std::string path = ::testing::TempDir() + "items_under_one_condition";
   std::ofstream file(path);
   for (size_t at = 0; at <= limits::kBatchItemsMax; ++at) {
@@ -235,7 +235,7 @@ TEST(commands, help_fits_on_a_terminal_of_80_columns) {
   }
 }
 
-TEST(completion, scripts_know_every_command_and_flag) {
+TEST(completion, shell_completion_scripts_list_every_command_and_flag) {
   const CompletionWord words[] = {{"kv", "keys", kv_commands()},
                                   {"dev", "what's this", {}, {{"up", "x"}}, {{"--fast", "y"}}}};
   for (const Shell shell : {Shell::kBash, Shell::kZsh}) {

@@ -117,7 +117,7 @@ TEST(process_execution, captures_all_output_and_the_exit_code_of_a_process) {
   EXPECT_EQ(report.message, "exit code 3");
 }
 
-TEST(process_execution, a_command_gets_its_input) {
+TEST(process_execution, a_child_process_receives_the_given_input_on_stdin) {
   Process process = shell("wc -c");
   process.command.input = std::string(100'000, 'x');
   EXPECT_EQ(run(std::move(process)).output, "100000\n");

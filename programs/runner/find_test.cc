@@ -21,7 +21,7 @@ constexpr std::string_view kCtest = R"({"kind": "ctestInfo", "tests": [
     {"name": "RESOURCE_GROUPS", "value": [{"requirements": [{".type": "gpus", "slots": 2}]}]}]},
   {"name": "not_built"}]})";
 
-TEST(ctest, properties_become_items_and_commands) {
+TEST(ctest, ctest_properties_are_parsed_into_dependencies_resources_and_timeouts) {
   const Result<DiscoveredTests> found = read_ctest(kCtest, Duration::seconds(9));
   ASSERT_TRUE(found.ok()) << found.status().message();
   ASSERT_EQ(found->tests.size(), 4U);
@@ -49,7 +49,7 @@ TEST(ctest, a_malformed_test_listing_is_an_error) {
   }
 }
 
-TEST(test_list, names_the_line_and_the_field_that_are_wrong) {
+TEST(test_list, a_parse_error_names_the_invalid_line_and_field) {
   const std::pair<const char*, const char*> rows[] = {
       {"{\"name\": \"x\"}", "line 1: command is missing"},
       {"\n{x", "line 2: this is not a JSON object"},

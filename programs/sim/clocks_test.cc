@@ -142,7 +142,7 @@ class old_copy : public ::testing::Test {
 // entries get a new term.
 class lost_by_an_old_copy : public old_copy, public ::testing::WithParamInterface<uint32_t> {};
 
-TEST_P(lost_by_an_old_copy, the_node_with_the_lost_writes_reports_divergence_and_converges) {
+TEST_P(lost_by_an_old_copy, a_node_with_writes_that_the_majority_lost_detects_it_and_is_rebuilt) {
   run(Duration::seconds(1));
   const DiskImage::Copy copy = copy_of(1);
   run(Duration::seconds(1));

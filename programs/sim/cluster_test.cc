@@ -88,7 +88,7 @@ TEST_F(cluster, a_node_that_loses_power_while_it_recovers_starts_again) {
 }
 
 // After stopping the nemesis, a run heals the cluster and expects the replicas to converge soon.
-TEST(nemesis, loses_no_disk_after_it_was_stopped) {
+TEST(nemesis, no_disk_loss_is_injected_after_fault_injection_has_stopped) {
   const SimulationPlan plan = parse_plan("test",
                                          "nodes 3\nplacement 1\ngroups 1\n"
                                          "fault lose_directory every 100ms for 100ms\n")
@@ -319,7 +319,7 @@ TEST_F(displacement, commands_of_overwritten_entries_are_proposed_again_in_order
   EXPECT_EQ(displaced(), 2u);
 }
 
-TEST_F(displacement, commands_that_were_overtaken_are_not_proposed_again) {
+TEST_F(displacement, a_write_is_not_proposed_again_once_a_later_write_was_forwarded) {
   cut_off();
   put(old_leader, "a");
   run(Duration::millis(450));

@@ -27,7 +27,7 @@ struct FarApart {
   RegisterWorkload registers{all};
 };
 
-TEST(regions, late_packets_cause_no_election_and_reads_are_answered) {
+TEST(regions, delayed_packets_cause_no_election_and_do_not_block_reads) {
   FarApart far(
       "distances 300ms 300ms 300ms\nrare_ppm 5000\ndelay_rare_max 600ms\n"
       "reads_percent 100\n");

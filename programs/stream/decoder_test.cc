@@ -177,7 +177,7 @@ TEST(Decoder, a_line_without_an_object_is_an_error) {
   }
 }
 
-TEST(Decoder, a_lack_of_memory_is_no_reason_to_skip_a_line) {
+TEST(Decoder, running_out_of_memory_fails_decoding_instead_of_skipping_the_line) {
   auto engine = kernel::Engine::open();
   ASSERT_TRUE(engine.ok());
   const auto statements = (*engine)->read("test.sql", kTable);

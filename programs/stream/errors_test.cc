@@ -80,7 +80,7 @@ TEST_F(JobErrors, syntax_of_another_sql_dialect_gets_a_hint) {
   EXPECT_TRUE(error("SELEC 1").ends_with("^"));
 }
 
-TEST_F(JobErrors, wrong_options_are_found_before_the_job_runs) {
+TEST_F(JobErrors, invalid_connector_options_are_refused_before_the_job_runs) {
   const std::pair<std::string, std::string> rows[] = {
       {"'generator', values = 'm, 1'", "the option values: Referenced column \"m\" not found"},
       {"'generator', values = 'n'", "the option values: table \"t\" has 1 columns available but 2"},

@@ -60,7 +60,7 @@ TEST_F(Jobs, a_stream_cannot_be_defined_twice) {
       << status.message();
 }
 
-TEST_F(Jobs, rows_are_counted_without_their_columns) {
+TEST_F(Jobs, a_count_query_that_reads_no_column_counts_all_rows) {
   write("numbers", {R"({"n":1})", R"({"n":2})"});
   const Status status = run(table("numbers", "n BIGINT") + table("total", "n BIGINT") +
                             "INSERT INTO total SELECT count(*) FROM numbers;");
@@ -82,7 +82,7 @@ TEST_F(Jobs, the_output_of_describe_can_be_queried_as_a_table) {
   }
 }
 
-TEST_F(Jobs, a_pivot_finds_its_columns_in_an_ordinary_table) {
+TEST_F(Jobs, sql_pivot_works_on_a_non_streaming_table) {
   const Status status =
       run(table("sums", "a BIGINT, b BIGINT") +
           "CREATE TABLE side AS FROM (VALUES ('a', 1), ('b', 2), ('a', 3)) s(k, n);"
@@ -91,7 +91,7 @@ TEST_F(Jobs, a_pivot_finds_its_columns_in_an_ordinary_table) {
   EXPECT_EQ(read("sums"), std::vector<std::string>{R"({"a":4,"b":2})"});
 }
 
-TEST_F(Jobs, a_query_that_reads_the_clock_goes_on_after_a_restart) {
+TEST_F(Jobs, a_query_that_calls_now_can_resume_after_a_restart) {
   write("numbers", {R"({"n":1})"});
   const std::string script = table("numbers", "n BIGINT") + table("total", "n BIGINT") +
                              "INSERT INTO total SELECT least(max(n + epoch(now())), 1)::BIGINT "
@@ -103,7 +103,7 @@ TEST_F(Jobs, a_query_that_reads_the_clock_goes_on_after_a_restart) {
   }
 }
 
-TEST_F(Jobs, the_clock_follows_the_time_zone) {
+TEST_F(Jobs, sql_date_and_time_functions_use_the_configured_time_zone) {
   write("numbers", {R"({"n":1})"});
   const Status status =
       run("SET TimeZone = 'Pacific/Kiritimati';" + table("numbers", "n BIGINT") +

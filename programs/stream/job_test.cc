@@ -68,7 +68,7 @@ TEST_F(Jobs, an_infinite_timestamp_does_not_end_the_input) {
   EXPECT_EQ(read("copy").size(), 5'004u);
 }
 
-TEST_F(Jobs, a_date_in_the_far_future_makes_no_other_row_late) {
+TEST_F(Jobs, a_timestamp_in_the_far_future_does_not_advance_the_watermark) {
   write("visits", {R"({"seen":"2026-01-01 00:00:01"})", R"({"seen":"2999-01-01 00:00:00"})",
                    R"({"seen":"2026-01-01 00:00:02"})", R"({"seen":"2026-01-01 00:00:15"})",
                    R"({"seen":"2026-01-01 00:00:03"})"});
@@ -85,7 +85,7 @@ TEST_F(Jobs, a_date_in_the_far_future_makes_no_other_row_late) {
   EXPECT_EQ(notes_, std::vector<std::string>{"3 rows came after their window was closed"});
 }
 
-TEST_F(Jobs, rows_without_a_time_are_counted) {
+TEST_F(Jobs, rows_without_an_event_time_are_left_out_of_windows_and_reported) {
   write("visits", {R"({"seen":"2026-01-01 00:00:01"})", R"({"time":"2026-01-01 00:00:02"})"});
   const std::string begin =
       table("visits", "seen TIMESTAMP", ", watermark = 'seen'") + table("result", "n BIGINT");
@@ -275,7 +275,7 @@ TEST_F(Jobs, the_checkpoint_files_of_a_large_state_are_merged_while_the_job_runs
 }
 
 // Each second has 100,000 rows of 90,000 groups, which a window of three seconds merges in steps.
-TEST_F(Jobs, large_windows_are_complete_whichever_thread_closes_them) {
+TEST_F(Jobs, large_windows_give_the_same_results_after_a_restart_with_more_threads) {
   const std::string script =
       "CREATE TABLE numbers (id BIGINT, made TIMESTAMP) WITH (connector = 'generator', "
       "rows = 500000, watermark = 'made', "
@@ -400,7 +400,7 @@ class Enough final : public Checkpoints {
   const uint64_t rows_;
 };
 
-TEST_F(Jobs, a_topic_without_messages_does_not_delay_others) {
+TEST_F(Jobs, an_empty_kafka_topic_does_not_block_a_union_with_another_topic) {
   kafka::MockBrokers brokers;
   const std::string options = "WITH (connector = 'kafka', brokers = '" + brokers.address() + "'";
   for (const std::string topic : {"empty", "full", "out"}) {

@@ -29,7 +29,7 @@ void expect_records(const Partitions& partitions, const RecordLists& lists) {
   EXPECT_EQ(partitions.all().size(), count);
 }
 
-TEST(Partitions, snapshots_of_random_edits_give_the_same_records_in_the_same_order) {
+TEST(Partitions, snapshots_taken_during_random_edits_restore_the_same_records_in_order) {
   std::mt19937 bernoulli(1);
   Partitions partitions;
   RecordLists lists;
@@ -63,7 +63,7 @@ TEST(Partitions, snapshots_of_random_edits_give_the_same_records_in_the_same_ord
   }
 }
 
-TEST(Partitions, a_lazy_removal_is_checked_and_is_in_each_snapshot) {
+TEST(Partitions, lazily_removed_records_are_absent_from_full_and_incremental_snapshots) {
   Partitions partitions;
   partitions.append(1, as_records({"a", "b", "a"}), 0);
   const std::string first = *partitions.snapshot(kernel::SnapshotScope::kAll)();

@@ -70,7 +70,7 @@ class Log {
   size_t whole_ = kLarge;
 };
 
-TEST(StateLog, a_restart_finds_the_state_after_each_checkpoint) {
+TEST(StateLog, the_state_can_be_restored_after_each_incremental_checkpoint) {
   Log log;
   size_t written = 0;
   constexpr size_t kChanged = 20'000;
@@ -97,7 +97,7 @@ TEST(StateLog, a_merged_file_replaces_its_input_files) {
   EXPECT_LT(log.save(kLarge), 2 * kLarge) << "what was joined is not written again";
 }
 
-TEST(StateLog, small_states_need_no_other_file) {
+TEST(StateLog, a_checkpoint_of_a_small_state_uses_a_single_file) {
   Log log;
   log.set_whole(5'000);
   for (int i = 0; i < 20; ++i) {

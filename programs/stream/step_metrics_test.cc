@@ -90,7 +90,7 @@ TEST_F(StepsTest, the_hottest_key_across_all_threads_is_shown) {
   EXPECT_EQ(loads[1].hot_key, "") << "it does not group";
 }
 
-TEST_F(StepsTest, a_report_comes_once_a_second) {
+TEST_F(StepsTest, operator_metrics_are_reported_at_most_once_a_second) {
   EXPECT_TRUE(steps_.take_load(kBegin + 999ms).empty());
   EXPECT_FALSE(steps_.take_load(kBegin + 1s).empty());
   EXPECT_TRUE(steps_.take_load(kBegin + 1999ms).empty());

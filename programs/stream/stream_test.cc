@@ -87,7 +87,7 @@ std::vector<std::string> lines_of_seven(const std::vector<std::string>& lines, s
   return found;
 }
 
-TEST(Windows, a_window_with_many_groups_closes_between_two_batches) {
+TEST(Windows, a_sliding_window_with_many_keys_accepts_input_while_it_computes_its_result) {
   QueryInstance query(kListPrices);
   query.push(many_bids(1, 3));
   query.push(many_bids(2, 7));
@@ -103,7 +103,7 @@ TEST(Windows, a_window_with_many_groups_closes_between_two_batches) {
   EXPECT_EQ(lines_of_seven(query.output(), 1), std::vector<std::string>{prices("18", "1,2", 2)});
 }
 
-TEST(Windows, a_large_tumbling_window_closes_between_two_batches) {
+TEST(Windows, a_large_tumbling_window_accepts_input_while_it_computes_its_result) {
   QueryInstance query(
       "SELECT auction, strftime(window_end, '%S') AS ended, list(price) AS prices, "
       "count(DISTINCT price) AS kinds "
@@ -126,7 +126,7 @@ TEST(Windows, a_large_tumbling_window_closes_between_two_batches) {
 }
 
 // A checkpoint holds either the groups of a window or its output rows, never both.
-TEST(Windows, a_window_that_another_thread_merges_is_in_one_checkpoint) {
+TEST(Windows, a_window_that_closes_during_a_checkpoint_is_not_emitted_again_after_a_restore) {
   const std::string count =
       "SELECT auction, strftime(window_end, '%S') AS ended, list(price) AS prices, "
       "count(DISTINCT price) AS kinds "
@@ -146,7 +146,7 @@ TEST(Windows, a_window_that_another_thread_merges_is_in_one_checkpoint) {
 }
 
 // The row is too late for the closing window, but the following windows must include it.
-TEST(Windows, a_row_is_late_for_a_window_that_is_closing) {
+TEST(Windows, a_row_is_excluded_from_a_closing_window_but_included_in_later_open_ones) {
   QueryInstance query(kListPrices);
   query.push(many_bids(1, 3));
   query.push(many_bids(2, 7));
@@ -183,7 +183,7 @@ TEST(Windows, a_query_downstream_of_a_window_does_not_wait_for_the_next_window) 
 }
 
 // Merging so few groups in steps would cost more than merging them at once.
-TEST(Windows, a_window_of_many_small_panes_closes_at_once) {
+TEST(Windows, a_sliding_window_with_few_keys_emits_its_result_synchronously) {
   QueryInstance query(
       "SELECT auction, count(*) AS n FROM hop(bid, date_time, INTERVAL 1 SECOND, "
       "INTERVAL 45 SECOND) GROUP BY auction, window_end");
@@ -199,7 +199,7 @@ TEST(Windows, a_window_of_many_small_panes_closes_at_once) {
   EXPECT_EQ(query.output().size(), 45u * 2'000);
 }
 
-TEST(Windows, a_window_emits_only_its_maximum_counts_if_a_join_drops_the_others) {
+TEST(Windows, a_join_on_the_maximum_count_of_a_window_filters_out_other_rows_early) {
   const std::string counts =
       "(SELECT auction, count(*) AS n, window_end FROM hop(bid, date_time, INTERVAL 2 SECOND, "
       "INTERVAL 6 SECOND) GROUP BY ALL)";
@@ -333,7 +333,7 @@ TEST(State, a_window_that_was_closing_closes_after_a_restart) {
   EXPECT_EQ(lines_of_seven(other.output(), 1), std::vector<std::string>{prices("20", "1,3,2", 3)});
 }
 
-TEST(State, groups_that_are_updated_after_each_checkpoint_do_not_accumulate) {
+TEST(State, repeated_updates_and_checkpoints_keep_the_aggregation_state_bounded) {
   const QueryInstance query("SELECT auction, count(*) FROM bid GROUP BY auction");
   const auto node = std::find_if(
       query.nodes().begin(), query.nodes().end(),
@@ -461,7 +461,7 @@ TEST(State, distinct_aggregates_survive_a_barrier_and_a_merge) {
       true);
 }
 
-TEST(State, rows_survive_where_an_aggregate_cannot_be_merged) {
+TEST(State, non_mergeable_aggregates_are_restored_from_a_checkpoint) {
   expect_survives(
       "last(price), median(price), quantile_cont(price, 0.9), max(price, 3), "
       "string_agg(channel ORDER BY price), arg_max(channel, price, 2)",

@@ -61,7 +61,7 @@ TEST(fleet_plan, tests_that_share_a_fixture_are_one_task) {
   EXPECT_EQ(payload->group[2].after, std::vector<runner::TestId>{1});
 }
 
-TEST(fleet_plan, no_test_needs_more_than_the_largest_worker_has) {
+TEST(fleet_plan, the_cpu_request_of_a_test_is_capped_at_the_size_of_the_largest_worker) {
   runner::DiscoveredTests found;
   found.tests = {test_of("a")};
   found.tests[0].slots = 64;

@@ -193,7 +193,7 @@ TEST_F(Links, a_poll_whose_response_is_lost_is_followed_by_the_next_sequence_num
   EXPECT_EQ(node_.heard("take", 2), R"({"instance":1,"number":2,"limit":256,"push":true})");
 }
 
-TEST_F(Links, an_attempt_is_held_until_its_result_is_acknowledged) {
+TEST_F(Links, a_worker_resends_a_task_result_until_it_is_acknowledged) {
   node_.plan("report", ToyNode::kLost);
   ASSERT_EQ(start(), Status());
   (void)lease({"3-1-7"});

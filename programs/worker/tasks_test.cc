@@ -219,7 +219,7 @@ TEST(task_results, a_flaky_task_is_decoded_with_its_attempts_on_other_workers) {
   EXPECT_TRUE(is_failure(task_in(R"({"state": "ended", "verdict": "not_run"})").report->outcome));
 }
 
-TEST(task_results, a_result_survives_the_journal) {
+TEST(task_results, a_task_result_round_trips_through_json) {
   TaskResult result;
   result.attempt = "3-17-4711";
   result.outcome = Outcome::kTimedOut;
@@ -255,7 +255,7 @@ TEST(frames, stdout_and_stderr_are_separated_however_the_bytes_are_chunked) {
   }
 }
 
-TEST(rest_of_output, continues_where_the_client_has_stopped) {
+TEST(rest_of_output, task_output_resumes_at_the_offset_that_the_client_has_already_read) {
   std::string lines = "\n[... 7 bytes left out ...]\n";  // the command itself may print this
   for (int line = 0; line < 30'000; ++line) {
     lines += std::to_string(line) + "\n";
@@ -323,7 +323,7 @@ TEST(project_files, a_folder_that_vanishes_does_not_hide_other_folders) {
   fs::remove_all(project);
 }
 
-TEST(file_sender, a_suspended_worker_delays_neither_the_others_nor_the_end) {
+TEST(file_sender, a_suspended_worker_does_not_block_file_transfers_to_other_workers) {
   const PskServer server([](const std::string&) { return "key"; });
   const testing::Listener suspended;
   const testing::Listener awake;
@@ -339,7 +339,7 @@ TEST(file_sender, a_suspended_worker_delays_neither_the_others_nor_the_end) {
   EXPECT_TRUE(client->send("no"));
 }
 
-TEST(file_sender, a_suspended_worker_delays_the_end_of_a_run_by_seconds) {
+TEST(file_sender, closing_file_transfers_waits_only_seconds_for_a_suspended_worker) {
   const runner::Signals signals;  // blocks SIGPIPE, as in `quorate test`
   const testing::Listener suspended;
   FileSender sender("key", [] { return Result<Bundle>(Bundle()); });

@@ -58,7 +58,7 @@ std::string outcomes(const std::vector<TaskResult>& results) {
   return text;
 }
 
-TEST(job, a_crash_in_a_batch_marks_one_test_and_the_rest_runs_again) {
+TEST(job, a_crash_in_a_batch_fails_only_the_running_test_and_the_remaining_tests_still_run) {
   Job job({}, {gtest_case(1), gtest_case(2), gtest_case(3)}, {});
   const std::optional<Process> first = job.next_process();
   ASSERT_TRUE(first && first->kind == Kind::kGtest);
@@ -114,7 +114,7 @@ TaskResult result_of_first(Job job, const End& end) {
   return job.take_results(now, 0).at(0);
 }
 
-TEST(job, a_single_command_gets_the_same_result_as_through_the_planner) {
+TEST(job, a_command_gives_the_same_result_alone_as_in_a_batch_of_tasks) {
   std::vector<End> ends = {{}, {{}, Outcome::kFailed}, {{}, Outcome::kSkipped}};
   ends.push_back({.result = {}, .ending = {.signal = 9}});
   ends.push_back({.result = {}, .ending = {.timed_out = true}});
@@ -172,7 +172,7 @@ TEST(job, a_process_gets_the_shared_settings_of_the_run_plus_those_of_its_task) 
   EXPECT_EQ(environment.at("W"), "1");
 }
 
-TEST(job, a_group_has_one_verdict_and_the_results_of_all_its_tests) {
+TEST(job, a_task_with_several_tests_fails_if_one_fails_and_reports_each_result) {
   Job job({}, {lease(1, R"({"slots": 2, "group": [
       {"name": "setup", "command": ["up"]},
       {"name": "a", "command": ["a"], "needs": [0]},
@@ -260,7 +260,7 @@ TEST(journal, a_killed_worker_reports_its_finished_and_lost_tasks_after_a_restar
   }
 }
 
-TEST(outputs, a_reader_needs_the_key_and_sees_the_end) {
+TEST(outputs, reading_task_output_requires_its_secret_and_reports_the_end_of_the_output) {
   const Folder folder;
   OutputStore outputs(folder / "output", 1'000'000);
   outputs.open("3-50", "secret", false);
@@ -291,7 +291,7 @@ TEST(outputs, an_output_that_is_too_long_is_truncated_without_a_gap) {
   EXPECT_EQ(outputs.size("3-50"), 310U);
 }
 
-TEST(outputs, an_output_ends_where_the_disk_was_full) {
+TEST(outputs, task_output_is_not_appended_after_a_write_fails_on_a_full_disk) {
   const Folder folder;
   OutputStore outputs(folder / "output", 1'000'000);
   outputs.open("3-50", "k", false);
@@ -392,7 +392,7 @@ class Client {
   std::vector<std::string> pieces_;
 };
 
-TEST(inputs, a_run_of_another_cluster_does_not_get_the_files_of_this_one) {
+TEST(inputs, uploaded_files_are_not_reused_for_the_same_run_id_with_another_secret) {
   const std::string folder = ::testing::TempDir() + "inputs-clusters-" + std::to_string(getpid());
   UploadedInputs inputs(folder, 1'000'000);
   (void)inputs.find("1", "key");

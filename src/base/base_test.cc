@@ -269,7 +269,7 @@ TEST(text, invalid_utf8_is_detected_at_every_offset) {
   EXPECT_TRUE(is_plain_text(std::string(100, '"')));
 }
 
-TEST(text, an_unescaped_run_ends_at_the_first_byte_that_json_escapes) {
+TEST(text, a_scan_finds_the_first_byte_that_needs_json_escaping) {
   for (const char odd : {'\x1f', '"', '\\', '\0'}) {
     for (size_t at = 0; at < 20; ++at) {
       const std::string text = std::string(at, '\xc3') + odd + std::string(19 - at, 'x');

@@ -63,7 +63,7 @@ TEST(caller, a_range_is_allowed_only_if_every_name_in_it_is_allowed) {
   EXPECT_TRUE(ada().may_range(rights::kRead, {kKv, 7}, "", ""));
 }
 
-TEST(caller, a_grant_is_kept_only_if_another_one_is_at_least_as_wide) {
+TEST(caller, a_permission_counts_as_retained_only_if_a_new_one_fully_covers_it) {
   const auto keeps = [](Caller::Grant grant) {
     return Caller("ada", {grant})
         .keeps_grants_of(Caller("ada", {{kKv, false, 7, "ab", rights::kRead}}));

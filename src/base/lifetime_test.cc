@@ -21,7 +21,7 @@ TEST(lifetime, a_guarded_callback_runs_only_while_its_object_exists) {
   EXPECT_EQ(sum, 2);
 }
 
-TEST(lifetime, ending_early_makes_existing_and_new_observers_false) {
+TEST(lifetime, all_observers_report_expiry_once_the_lifetime_is_ended_explicitly) {
   ObjectLifetime lifetime;
   const ObjectLifetime::Observer alive = lifetime.observe();
   EXPECT_TRUE(alive);
@@ -32,7 +32,9 @@ TEST(lifetime, ending_early_makes_existing_and_new_observers_false) {
   EXPECT_TRUE(lifetime.has_ended());
 }
 
-TEST(lifetime, an_observer_without_an_object_is_false) { EXPECT_FALSE(ObjectLifetime::Observer()); }
+TEST(lifetime, a_default_constructed_observer_reports_expiry) {
+  EXPECT_FALSE(ObjectLifetime::Observer());
+}
 
 }  // namespace
 }  // namespace quorate

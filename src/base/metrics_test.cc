@@ -69,7 +69,7 @@ TEST(histogram, small_values_are_exact_and_an_empty_histogram_gives_zero) {
   EXPECT_EQ(histogram.mean(), 15u);
 }
 
-TEST(histogram, parts_merged_equal_the_whole) {
+TEST(histogram, merged_histograms_equal_one_histogram_of_all_values) {
   Prng prng(4);
   Histogram whole;
   Histogram parts[3];
@@ -87,7 +87,7 @@ TEST(histogram, parts_merged_equal_the_whole) {
   }
 }
 
-TEST(histogram, a_value_beyond_the_range_still_counts) {
+TEST(histogram, an_out_of_range_value_is_included_in_the_count) {
   Histogram histogram;
   histogram.record(uint64_t{1} << 50);
   histogram.record(Duration::nanos(-5));
@@ -153,7 +153,7 @@ TEST(metrics, every_line_matches_the_grammar_of_the_format) {
   }
 }
 
-TEST(metrics, shards_sum_up_and_references_stay_valid) {
+TEST(metrics, merging_sums_counters_and_adding_counters_keeps_references_valid) {
   Metrics shards[2];
   Counter& first = shards[0].counter("n_total", "N.", {{"a", "0"}});
   for (int i = 1; i < 100; ++i) {

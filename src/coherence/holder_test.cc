@@ -108,7 +108,7 @@ std::string act(OneLine& line, const std::string& event) {
   return "";
 }
 
-TEST(cache_holder, follows_the_transition_table) {
+TEST(cache_holder, each_cache_event_causes_the_expected_action_and_state_transition) {
   constexpr Cell kTable[] = {
       {'I', "read", "get", 'W'},
       {'W', "read", "wait", 'W'},
@@ -192,7 +192,7 @@ TEST(cache_holder, counts_the_cache_lines_that_may_be_served) {
   EXPECT_EQ(line.holder.stats(line.now).at(0).entries, 1u);
 }
 
-TEST(cache_holder, counts_the_messages_about_each_region) {
+TEST(cache_holder, read_and_invalidation_messages_are_counted_per_cache_region) {
   OneLine line('S');
   const auto messages = [&line](uint32_t region) {
     const auto all = line.holder.stats(line.now);
@@ -212,7 +212,7 @@ TEST(cache_holder, counts_the_messages_about_each_region) {
   EXPECT_EQ(messages(0), 4u);
 }
 
-TEST(cache_holder, sends_no_messages_to_its_own_node) {
+TEST(cache_holder, local_reads_and_invalidations_are_not_counted_as_network_messages) {
   CacheHolder holder(kHome);
   const CacheHolder::Miss miss = holder.miss(OneLine::kAsked, 1, at(1));
   (void)holder.filled(miss.request, kHome, {.keep = true}, "a", at(1));

@@ -94,7 +94,7 @@ TEST_F(HomeTest, a_key_is_not_cacheable_until_its_pending_write_is_applied) {
   EXPECT_TRUE(read(kFirst));
 }
 
-TEST_F(HomeTest, an_acknowledgement_counts_for_its_own_invalidation) {
+TEST_F(HomeTest, acknowledging_an_earlier_invalidation_does_not_unblock_a_later_write) {
   ASSERT_TRUE(read(kFirst));
   const CacheHome::Ticket first = write();
   home.acknowledged(kFirst, {first, kLed});
@@ -199,7 +199,7 @@ TEST_F(HomeTest, a_write_that_may_change_everything_waits_for_all_holders_of_the
 
 // The holder's acknowledgement of the first write is lost, and the home does not resend
 // invalidations for a group of which the holder caches nothing.
-TEST_F(HomeTest, a_holder_that_dropped_the_group_need_not_acknowledge_earlier_writes) {
+TEST_F(HomeTest, acknowledging_a_full_invalidation_also_unblocks_earlier_writes) {
   ASSERT_TRUE(read(kFirst));
   const CacheHome::Ticket ticket = write();
   const CacheHome::Ticket wide = home.begin_write(kLed, {.everything = true}, now);
@@ -222,7 +222,7 @@ TEST_F(HomeTest, no_write_waits_for_longer_than_a_lease_and_a_heartbeat) {
   EXPECT_LE(home.stats().longest_wait, kGranted + Duration::millis(50));
 }
 
-TEST_F(HomeTest, a_withdrawn_write_does_not_prevent_caching) {
+TEST_F(HomeTest, a_cancelled_write_does_not_prevent_caching_its_key) {
   ASSERT_TRUE(read(kFirst));
   home.withdraw(kLed, write());
   EXPECT_TRUE(read(kSecond));

@@ -63,7 +63,7 @@ TEST(cache_messages, arbitrary_bytes_are_refused_or_read) {
   }
 }
 
-TEST(cache_state, the_longest_lease_survives_a_snapshot) {
+TEST(cache_state, the_maximum_cache_lease_duration_is_restored_from_a_snapshot) {
   State state;
   for (const int64_t millis : {150, 300, 100}) {
     const Result<State::Command> command =

@@ -96,7 +96,7 @@ TEST(steady_clock, follows_small_ntp_corrections) {
   }
 }
 
-TEST(steady_clock, counts_a_pause_as_time) {
+TEST(steady_clock, advances_by_the_full_duration_of_a_process_pause) {
   Machine machine;
   const SteadyClock clock(machine);
   const Stamp before = clock.wall();

@@ -6,7 +6,7 @@
 namespace quorate::http {
 namespace {
 
-TEST(credentials, are_a_token_or_a_user_and_a_password) {
+TEST(credentials, bearer_and_basic_authorization_headers_are_parsed) {
   const struct {
     std::string_view header;
     std::string_view user;

@@ -208,7 +208,7 @@ TEST_F(HttpServer, a_client_that_expects_100_continue_gets_it) {
   EXPECT_TRUE(client.read_until("hello").starts_with("HTTP/1.1 200"));
 }
 
-TEST_F(HttpServer, events_flow_until_the_client_leaves) {
+TEST_F(HttpServer, server_sent_events_are_streamed_until_the_client_disconnects) {
   const uint16_t port = start();
   {
     Client client(port);
@@ -287,7 +287,7 @@ TEST_F(HttpServer, a_handler_is_notified_when_its_client_disconnects) {
 }
 
 // A waiting client may send more requests. They are read, but not handled before the response.
-TEST_F(HttpServer, a_client_that_stays_gets_its_answers_in_order) {
+TEST_F(HttpServer, a_request_pipelined_behind_a_long_poll_is_answered_after_it) {
   Client client(start());
   client.send("GET /wait HTTP/1.1\r\nHost: a\r\n\r\n");
   for (bool held = false; !held;) {

@@ -30,7 +30,7 @@ TEST(kv_change_log, a_change_gets_the_next_revision_and_the_time_of_its_command)
   EXPECT_EQ(log.revision(), Revision(7));
 }
 
-TEST(kv_change_log, speculative_changes_never_reach_the_history) {
+TEST(kv_change_log, speculative_writes_are_not_recorded_in_the_change_history) {
   ChangeLog log;
   log.note({}, {.key = "a"});
   const ChangeLog::Savepoint mark = log.mark();

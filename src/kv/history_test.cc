@@ -27,7 +27,7 @@ void expect_equal(const ChangeHistory::Entry& found, const ChangeHistory::Entry&
   EXPECT_EQ(found.expires, given.expires);
 }
 
-TEST(kv_history, gives_back_every_field_of_a_change) {
+TEST(kv_history, every_field_of_a_recorded_change_is_read_back_unchanged) {
   constexpr uint64_t kGreat = uint64_t{1} << 40;
   std::vector<ChangeHistory::Entry> given;
   given.push_back({.change = {.revision = Revision(1), .key = "a", .version = 1},

@@ -21,7 +21,7 @@ class KvKeyCommands : public KvParts {
   KeyCommands commands{keys};
 };
 
-TEST_F(KvKeyCommands, the_previous_value_of_a_put_outlives_its_record) {
+TEST_F(KvKeyCommands, a_put_can_return_the_value_that_it_overwrote) {
   set("a", "old");
   const auto written = std::get<PutResult>(
       run(Put{.keyspace = kShop, .key = "a", .value = "new", .with_previous = true}));

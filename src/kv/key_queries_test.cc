@@ -15,7 +15,7 @@ class KvKeyQueries : public KvParts {
   const KeyQueries queries{keys};
 };
 
-TEST_F(KvKeyQueries, a_decompressed_value_is_valid_for_one_more_get) {
+TEST_F(KvKeyQueries, a_decompressed_value_stays_valid_while_a_second_key_is_read) {
   set("a", std::string(5'000, 'a'));
   set("b", std::string(5'000, 'b'));
   const Item first = queries.get(kShop, "a", context.at);

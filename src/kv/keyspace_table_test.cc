@@ -14,7 +14,7 @@ class KvSpaces : public ::testing::Test {
   KeyspaceTable spaces{table, eviction};
 };
 
-TEST_F(KvSpaces, a_keyspace_without_keys_and_record_is_forgotten) {
+TEST_F(KvSpaces, usage_counters_of_an_empty_unconfigured_keyspace_are_removed) {
   spaces.count(kShop, {.keys = 2, .bytes = 30, .saved = 5, .expiring = 1});
   spaces.count(KeyspaceId(8), {.keys = 1, .bytes = 4});
   EXPECT_EQ(spaces.usage(kShop).saved_bytes, 5u);

@@ -133,7 +133,7 @@ TEST_F(KvBudget, a_script_that_catches_the_error_of_the_budget_cannot_call_anoth
   expect_refusal("work", "eval " + script + " 0", {.is_speculative = true});
 }
 
-TEST_F(KvBudget, undo_records_count_although_the_state_does_not_grow) {
+TEST_F(KvBudget, undo_records_count_against_the_memory_limit_of_a_command) {
   start(kMemory);
   run("rpush l " + times(20'000, "x"));
   EXPECT_EQ(run("copy l d replace;copy l d replace", {.kind = kAtomic}), ":1\r\n:1\r\n");
@@ -143,14 +143,14 @@ TEST_F(KvBudget, undo_records_count_although_the_state_does_not_grow) {
   expect_refusal("memory", "xclaim x " + name + " c 0" + times(100, " 0-1") + " force justid");
 }
 
-TEST_F(KvBudget, growth_counts_before_the_command_ends) {
+TEST_F(KvBudget, data_that_a_command_adds_counts_against_its_memory_limit) {
   start(kMemory);
   const std::string name = times(4'096, "n");
   run(times(100, "xadd x * f v;") + "xgroup create x " + name + " 0");
   expect_refusal("memory", "xreadgroup group " + name + " " + name + " streams x >");
 }
 
-TEST_F(KvBudget, temporary_memory_counts_until_its_command_ends) {
+TEST_F(KvBudget, temporary_buffers_count_against_the_memory_limit_until_the_command_ends) {
   start(kMemory);
   run("set value " + times(10'000, "x"));
   run("rpush few" + times(10, " value") + ";rpush many" + times(100, " value"));
@@ -176,14 +176,14 @@ TEST_F(KvBudget, accessing_one_bit_of_a_large_value_is_cheap) {
   EXPECT_EQ(run(times(1'000, "getbit bits 1;"), {.kind = kAtomic}), times(1'000, ":0\r\n"));
 }
 
-TEST_F(KvBudget, a_pipeline_ends_after_a_long_command_which_has_the_whole_budget) {
+TEST_F(KvBudget, a_pipeline_batch_stops_after_a_command_that_nearly_exhausts_the_work_limit) {
   start(kSteps);
   run("set text " + times(620, "0"));  // LCS takes 97% of the steps
   EXPECT_EQ(run(times(30, "set a 1;") + times(100, "lcs text text len;")),
             times(30, "+OK\r\n") + ":620\r\n");
 }
 
-TEST_F(KvBudget, a_log_entry_refuses_further_pipelines_after_an_expensive_one) {
+TEST_F(KvBudget, a_command_after_an_expensive_one_in_the_same_log_entry_is_refused) {
   start(kSteps);
   run("set text " + times(300, "0"));
   shares_entry = true;
@@ -193,7 +193,7 @@ TEST_F(KvBudget, a_log_entry_refuses_further_pipelines_after_an_expensive_one) {
   EXPECT_EQ(run("incr n"), ":1\r\n");
 }
 
-TEST_F(KvBudget, a_sort_yields_although_its_comparisons_are_charged_in_advance) {
+TEST_F(KvBudget, a_long_sort_yields_while_it_compares_elements) {
   start({});
   run("rpush l" + numbered(4'096, " "));
   yielder.count = 0;
@@ -204,7 +204,7 @@ TEST_F(KvBudget, a_sort_yields_although_its_comparisons_are_charged_in_advance) 
 }
 
 // The charges decide whether a command is undone, so an optimization must not change them.
-TEST_F(KvBudget, the_fast_paths_charge_what_the_format_level_prescribes) {
+TEST_F(KvBudget, optimized_commands_are_charged_a_fixed_number_of_work_steps) {
   start({});
   run("setrange string 5000 x;sadd few m1 m50 other;sadd small" + numbered(100, " m") +
       ";sadd large" + numbered(200, " m"));

@@ -127,7 +127,7 @@ TEST_F(KvRedis, only_the_net_growth_of_a_script_counts_against_the_quota) {
   EXPECT_EQ(rig_("keys *"), "*1 active");
 }
 
-TEST_F(KvRedis, a_transaction_that_copies_too_much_is_undone_and_a_pipeline_pauses) {
+TEST_F(KvRedis, excessive_copying_rolls_back_a_transaction_and_stops_a_pipeline_early) {
   rig_.checks_invariants = false;
   rig_.run({"set", "big", std::string(limits::kValueBytesMax, 'v')});
   std::string copies;
@@ -337,7 +337,7 @@ TEST_F(KvRedis, keys_that_expire_all_the_time_do_not_stop_the_eviction) {
   EXPECT_EQ(rig_("exists old"), ":0");
 }
 
-TEST_F(KvRedis, writers_wait_while_they_are_ahead_of_the_eviction) {
+TEST_F(KvRedis, writes_are_refused_as_overloaded_until_eviction_catches_up) {
   rig_("_set maxmemory-policy allkeys-random");
   rig_.apply(bytes_of(SetEvictionTarget{1'000}));
   rig_.run({"set", "big", std::string(5'000'000, 'v')});

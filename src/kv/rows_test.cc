@@ -60,7 +60,7 @@ TEST_F(KvRows, only_the_last_pop_of_a_connection_stays_unacknowledged) {
   EXPECT_EQ(rows.next_pop_expiry(), Stamp::never());
 }
 
-TEST_F(KvRows, a_listener_is_known_while_it_has_a_subscription) {
+TEST_F(KvRows, a_subscriber_is_tracked_until_it_unsubscribes) {
   const std::string key = meta_row_key(redis::MetaRows::kSubscriptions, "cnews12345678");
   const uint64_t listener = redis::listener_of(key);
   log.begin_command(Stamp::from_micros(5));

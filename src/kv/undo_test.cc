@@ -29,7 +29,7 @@ TEST_F(KvUndo, an_undo_restores_the_usage_expiry_and_index_entries_of_a_key) {
   EXPECT_TRUE(undo.is_idle());
 }
 
-TEST_F(KvUndo, an_inner_change_is_kept_only_if_the_outer_one_is) {
+TEST_F(KvUndo, rolling_back_a_transaction_also_undoes_its_committed_nested_transactions) {
   undo.begin();
   set("a", "1");
   undo.begin();

@@ -259,7 +259,7 @@ TEST_P(WatchesTest, an_environment_error_fails_a_new_watch_but_only_delays_a_run
   EXPECT_EQ(notes->said, Lines{"{a}1=1"});
 }
 
-TEST_P(WatchesTest, a_full_reader_that_cannot_signal_free_space_is_polled_again_soon) {
+TEST_P(WatchesTest, a_watcher_with_a_full_buffer_is_polled_until_it_has_space) {
   const auto notes = watch("{a}");
   notes->room = notes->announces_room = false;
   put("{a}1", "1");
@@ -302,7 +302,7 @@ TEST_P(WatchesTest, a_watch_continues_when_the_local_replica_is_removed_and_adde
 }
 
 // The local replica is unreadable meanwhile, and the watch is not notified of that.
-TEST_P(WatchesTest, the_leader_is_asked_while_a_snapshot_replaces_the_replica) {
+TEST_P(WatchesTest, a_watch_reads_from_the_leader_while_the_local_replica_is_unreadable) {
   const auto notes = watch("{a}");
   poll();
   cluster.reads_here = false;

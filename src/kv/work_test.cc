@@ -134,7 +134,7 @@ TEST_F(KvWork, a_put_is_rejected_once_the_puts_of_its_entry_have_written_too_muc
   EXPECT_EQ(code_of(apply(Put{.key = "a", .value = "x"})), Code::kOk) << "the next entry";
 }
 
-TEST_F(KvWork, a_replica_that_is_restored_forgets_the_work_of_its_last_entry) {
+TEST_F(KvWork, restoring_a_snapshot_resets_the_work_limit_of_the_current_log_entry) {
   put("big", 8 * kMebibyte - 100);
   std::string image;
   std::unique_ptr<SnapshotSource> source = state_.freeze();

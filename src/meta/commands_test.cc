@@ -174,7 +174,7 @@ TEST(meta_codec, a_huge_count_allocates_nothing) {
   EXPECT_FALSE(decode_command(bytes).ok());
 }
 
-TEST(meta_codec, the_longest_texts_and_lists_fit_their_records) {
+TEST(meta_codec, commands_with_fields_of_maximum_length_can_be_applied) {
   State state;
   uint64_t index = 0;
   const auto run = [&](const Command& command) {

@@ -200,7 +200,7 @@ struct QuotaRow {
   std::vector<uint32_t> quota;
 };
 
-TEST(placement, quota_rounding_favours_the_current_holder_and_then_the_largest_remainder) {
+TEST(placement, weighted_shares_round_up_for_current_holders_and_then_by_largest_remainder) {
   const QuotaRow rows[] = {
       {{1, 1, 1}, 9, 9, {0, 0, 0}, {3, 3, 3}},      {{1, 1, 1}, 10, 9, {0, 0, 0}, {4, 3, 3}},
       {{1, 1, 1}, 10, 9, {3, 4, 0}, {3, 4, 3}},     {{3, 2, 2}, 10, 9, {0, 0, 0}, {4, 3, 3}},
@@ -238,7 +238,7 @@ struct MetaRow {
   size_t voters;
 };
 
-TEST(placement, the_meta_group_has_an_odd_number_of_voters_and_keeps_those_it_has) {
+TEST(placement, the_metadata_group_prefers_an_odd_voter_count_and_keeps_its_current_voters) {
   const MetaRow rows[] = {
       {{1}, {}, 1},
       {{1, 2}, {1}, 2},
@@ -262,7 +262,7 @@ TEST(placement, the_meta_group_has_an_odd_number_of_voters_and_keeps_those_it_ha
   }
 }
 
-TEST(placement, another_cluster_places_differently) {
+TEST(placement, replica_placement_depends_on_the_cluster_id) {
   EXPECT_NE(place(rules_for(first(6), 3, 1), Placement(24)),
             place(rules_for(first(6), 3, 2), Placement(24)));
 }

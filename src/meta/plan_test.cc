@@ -237,7 +237,7 @@ void check_rules(const Combination& made, const ReconcileStep& step) {
   }
 }
 
-TEST(plan, every_combination_of_four_nodes_keeps_the_rules) {
+TEST(plan, the_next_membership_change_is_safe_in_every_state_of_four_nodes) {
   int total = 1;
   for (int n = 0; n < kNodes; ++n) {
     total *= kPerNode;
@@ -297,7 +297,7 @@ std::vector<GroupId> groups(std::vector<uint32_t> numbers) {
   return out;
 }
 
-TEST(plan, the_first_groups_that_overload_no_node_are_allowed_to_move) {
+TEST(plan, concurrent_replica_moves_are_limited_per_node) {
   ClusterMap map =
       map_of(6, {moving(1, "124", "123"), moving(2, "134", "123"), moving(3, "123", "123"),
                  moving(4, "125", "126"), moving(5, "234", "123")});

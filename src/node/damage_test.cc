@@ -14,7 +14,7 @@ namespace quorate::node {
 namespace {
 
 // The next vote overwrites the hard state, which then no longer shows the loss.
-TEST_F(OneNode, a_log_that_lacks_committed_entries_stays_suspect_across_restarts) {
+TEST_F(OneNode, a_log_that_ends_before_its_commit_index_is_durably_flagged_for_data_loss) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
   const raft::Node& raft = node_->group(kGroup)->raft();
@@ -65,7 +65,7 @@ TEST_F(OneNode, a_snapshot_replaces_a_damaged_applied_entry_that_no_peer_has) {
 // An old snapshot stays on disk if it was being read when the newer one was written. The leader's
 // snapshot may be older still, and must be accepted anyway. A node without peers keeps all files
 // instead, because no one could send it the state.
-TEST_F(OneNode, a_replica_with_peers_is_discarded_if_its_snapshot_does_not_reach_its_log) {
+TEST_F(OneNode, a_replica_with_peers_is_discarded_if_there_is_a_gap_between_snapshot_and_log) {
   options_.snapshot_log_bytes = 8 * 1024;
   options_.snapshot_machine_percent = 1;
   ASSERT_TRUE(start().ok());
@@ -186,7 +186,7 @@ TEST_F(OneNode, an_idle_group_with_an_unreadable_entry_takes_a_snapshot) {
   EXPECT_TRUE(node_->failure().ok()) << node_->failure().to_string();
 }
 
-TEST_F(OneNode, a_node_whose_log_lost_unknown_groups_does_not_bootstrap_a_cluster) {
+TEST_F(OneNode, a_node_with_a_damaged_log_and_no_identity_file_refuses_to_start) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
   ASSERT_TRUE(put("key", "a value to look for").ok());

@@ -19,7 +19,7 @@ namespace {
 
 using Suspects = std::vector<GroupId>;
 
-TEST_F(OneNode, a_removed_replica_stays_suspect_until_its_removal_is_durable) {
+TEST_F(OneNode, a_replica_keeps_its_data_loss_flag_until_its_removal_is_durable) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
   node_->replicas().destroy(kGroup);
@@ -33,7 +33,7 @@ TEST_F(OneNode, a_removed_replica_stays_suspect_until_its_removal_is_durable) {
   EXPECT_EQ(node_->identity().suspects, Suspects{kGroup});
 }
 
-TEST_F(OneNode, removing_a_replica_clears_its_suspect_flag_but_not_that_of_its_successor) {
+TEST_F(OneNode, removing_a_replica_clears_its_data_loss_flag_unless_it_was_recreated) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
   node_->replicas().destroy(kGroup);
@@ -45,7 +45,7 @@ TEST_F(OneNode, removing_a_replica_clears_its_suspect_flag_but_not_that_of_its_s
   EXPECT_EQ(node_->identity().suspects, Suspects{});
 }
 
-TEST_F(OneNode, the_suspect_flags_of_several_replicas_are_saved_in_one_write) {
+TEST_F(OneNode, creating_many_replicas_needs_no_more_disk_syncs_than_creating_one) {
   options_.groups = 40;
   ASSERT_TRUE(start().ok());
   const std::vector<GroupId> all = node_->group_ids();
@@ -70,7 +70,7 @@ TEST_F(OneNode, the_suspect_flags_of_several_replicas_are_saved_in_one_write) {
 
 // The window between syncing the removal and clearing the suspect mark is small. The test simulates
 // a crash in it by writing the mark back into the identity file.
-TEST_F(OneNode, a_stale_suspect_flag_left_by_a_crash_is_cleared_at_the_next_start) {
+TEST_F(OneNode, the_data_loss_flag_of_a_removed_replica_is_cleared_after_a_restart) {
   ASSERT_TRUE(start().ok());
   ASSERT_TRUE(run_until(Duration::seconds(2), [this] { return leads(kGroup); }));
   node_->replicas().destroy(kGroup);
@@ -368,7 +368,7 @@ TEST_F(OneNode, a_single_initial_member_does_not_bootstrap_if_its_cluster_contac
 
 // The node is configured with 2 groups. If it used that number, it would map a queue to a different
 // group than its peers do.
-TEST_F(OneNode, takes_the_number_of_groups_from_the_cluster_that_it_finds) {
+TEST_F(OneNode, a_joining_node_adopts_the_raft_group_count_of_the_existing_cluster) {
   options_.initial.push_back({NodeId(2), sim::Network::address_of(NodeId(2)), "", ""});
   ASSERT_TRUE(start().ok());
   receive_bootstrap(true, 1, kSlots + 1);

@@ -374,7 +374,7 @@ TEST_F(PlacementTest, a_node_learns_of_its_removal_even_if_it_was_offline) {
 }
 
 // Removing node 3 needs a majority of {1 2 3}. Node 2 is down, so 3 must stay until 2 is back.
-TEST_F(PlacementTest, a_node_that_was_removed_by_force_stays_for_as_long_as_it_is_needed) {
+TEST_F(PlacementTest, a_force_removed_node_does_not_exit_while_a_quorum_depends_on_it) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   stop(NodeId(2));
   removed_ = {NodeId(3)};
@@ -458,7 +458,7 @@ TEST_F(PlacementTest, a_lost_directory_is_rebuilt_after_all_other_initial_member
 }
 
 // A replica must not be created before its suspect mark is on disk.
-TEST_F(PlacementTest, replicas_that_a_full_disk_prevented_are_made_when_it_has_space) {
+TEST_F(PlacementTest, replica_creation_is_retried_once_the_disk_is_writable_again) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   ASSERT_TRUE(command(NodeId(1), meta::SetReplication{1}).ok());
   ASSERT_TRUE(settles(Duration::seconds(30))) << unfinished();
@@ -471,7 +471,7 @@ TEST_F(PlacementTest, replicas_that_a_full_disk_prevented_are_made_when_it_has_s
   EXPECT_TRUE(settles(Duration::seconds(30))) << unfinished();
 }
 
-TEST_F(PlacementTest, a_suspect_replica_stays_suspect_over_a_restart) {
+TEST_F(PlacementTest, a_replica_that_lost_its_disk_stays_flagged_for_data_loss_after_a_restart) {
   ASSERT_TRUE(settles(Duration::seconds(15))) << unfinished();
   stop(NodeId(1));
   stop(NodeId(2));

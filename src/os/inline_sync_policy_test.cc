@@ -6,7 +6,7 @@
 namespace quorate::os {
 namespace {
 
-TEST(SyncPace, the_loop_waits_only_for_small_batches_on_a_disk_that_has_proved_fast) {
+TEST(SyncPace, the_event_loop_syncs_inline_only_for_small_writes_on_a_fast_disk) {
   InlineSyncPolicy pace;
   const Duration fast = InlineSyncPolicy::kFastMax;
   const Duration slow = fast + Duration::nanos(1);
@@ -20,7 +20,7 @@ TEST(SyncPace, the_loop_waits_only_for_small_batches_on_a_disk_that_has_proved_f
   EXPECT_FALSE(pace.may_block(1)) << "there was no more trust than needed";
 }
 
-TEST(SyncPace, a_shared_disk_still_counts_as_fast_but_a_stalling_disk_does_not) {
+TEST(SyncPace, inline_syncs_tolerate_rare_slow_syncs_but_stop_after_a_disk_stall) {
   InlineSyncPolicy pace;
   const Duration fast = InlineSyncPolicy::kFastMax;
   const Duration slow = fast + Duration::nanos(1);

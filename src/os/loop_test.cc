@@ -330,7 +330,7 @@ TEST(Probe, the_usage_of_this_process_is_plausible) {
   EXPECT_GE(usage.descriptors, 3u);
 }
 
-TEST(Probe, a_sync_takes_time_and_its_percentiles_are_ordered) {
+TEST(Probe, measured_sync_latency_percentiles_are_positive_and_ordered) {
   const Result<SyncProbe> probe = measure_sync(::testing::TempDir(), 20);
   ASSERT_TRUE(probe.ok()) << probe.status().to_string();
   EXPECT_EQ(probe->samples, 20);

@@ -23,7 +23,7 @@ class ControlGroups : public ::testing::Test {
   std::string root_ = "/tmp/quorate-cgroups-XXXXXX";
 };
 
-TEST_F(ControlGroups, the_lowest_limit_of_nested_groups_counts_in_version_2) {
+TEST_F(ControlGroups, the_memory_limit_is_the_lowest_in_the_cgroup_v2_hierarchy) {
   write("/proc/self/cgroup", "0::/system.slice/quorate.service\n");
   write("/sys/fs/cgroup/system.slice/quorate.service/memory.max", "max\n");
   write("/sys/fs/cgroup/system.slice/memory.max", "3000\n");
@@ -32,7 +32,7 @@ TEST_F(ControlGroups, the_lowest_limit_of_nested_groups_counts_in_version_2) {
   EXPECT_EQ(memory_for_process(root_), 2'000u);
 }
 
-TEST_F(ControlGroups, the_group_of_the_memory_controller_counts_in_version_1) {
+TEST_F(ControlGroups, the_memory_limit_is_read_from_the_cgroup_v1_memory_controller) {
   write("/proc/self/cgroup", "5:pids:/other\n4:memory:/system.slice/quorate.service\n0::/\n");
   write("/sys/fs/cgroup/memory/memory.limit_in_bytes", "3000\n");
   EXPECT_EQ(memory_for_process(root_), 3'000u) << "a container sees its own group as the root";

@@ -64,7 +64,7 @@ TEST(Wire, a_hello_round_trips_and_any_flipped_bit_is_detected) {
   }
 }
 
-TEST(Wire, a_refusing_hello_names_the_other_process) {
+TEST(Wire, a_handshake_rejection_round_trips_with_the_address_of_the_duplicate_process) {
   const Hello hello{3, 1, 2, NodeId(7), NodeId(8), "[2001:db8::1]:7000"};
   const std::string bytes = encode(hello);
   EXPECT_EQ(hello_bytes(bytes), bytes.size());
@@ -136,7 +136,7 @@ TEST(Wire, a_declared_frame_size_allocates_nothing_and_is_refused_above_the_limi
   EXPECT_EQ(other.next(frame), ParseStatus::kOversized);
 }
 
-TEST(Wire, the_largest_frame_passes) {
+TEST(Wire, a_frame_of_maximum_size_is_parsed_and_its_buffer_is_freed) {
   const std::string stream = framed(std::string(limits::kFrameBytesMax, 'x'));
   FrameBuffer buffer;
   std::string_view frame;

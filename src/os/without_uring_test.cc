@@ -29,7 +29,7 @@ bool forbid_io_uring() {
          ::prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, &program) == 0;
 }
 
-TEST(Disk, where_io_uring_is_forbidden_the_plain_engine_serves) {
+TEST(Disk, disk_writes_fall_back_to_plain_system_calls_if_io_uring_is_forbidden) {
   char root[] = "/tmp/quorate-disk-XXXXXX";
   ASSERT_NE(::mkdtemp(root), nullptr);
   const pid_t child = ::fork();

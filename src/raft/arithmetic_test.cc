@@ -61,7 +61,7 @@ TEST(quorum, a_joint_configuration_uses_the_lower_quorum_index_of_its_halves) {
   }
 }
 
-TEST(quorum, votes_are_won_by_more_than_half_and_lost_when_that_is_out_of_reach) {
+TEST(quorum, an_election_is_won_with_a_majority_and_lost_once_a_majority_is_impossible) {
   struct Row {
     size_t voters;
     size_t yes;
@@ -166,7 +166,7 @@ TEST(progress, an_acknowledgement_frees_the_inflight_window_up_to_its_index) {
   EXPECT_EQ(peer.inflight.bytes(), 0u);
 }
 
-TEST(progress, a_probe_waits_for_its_answer_and_then_replicates) {
+TEST(progress, a_follower_moves_from_probe_to_replicate_state_when_it_acknowledges) {
   Progress peer;
   peer.match = Index(0);
   peer.next = Index(5);

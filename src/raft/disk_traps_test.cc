@@ -188,7 +188,7 @@ TEST_F(disk_traps, a_replica_whose_last_entry_is_lost_neither_votes_nor_campaign
   EXPECT_EQ(node(2).role(), Role::kFollower);
 }
 
-TEST_F(disk_traps, a_replica_with_a_hole_votes_for_an_equally_long_log_but_never_campaigns) {
+TEST_F(disk_traps, a_replica_with_a_damaged_entry_can_vote_but_does_not_campaign) {
   propose(1, "a");
   propose(1, "b");
   run(60);
@@ -200,7 +200,7 @@ TEST_F(disk_traps, a_replica_with_a_hole_votes_for_an_equally_long_log_but_never
   EXPECT_EQ(node(3).role(), Role::kLeader);
 }
 
-TEST_F(disk_traps, a_replica_with_a_hole_does_not_vote_for_a_log_that_ends_before_its_own) {
+TEST_F(disk_traps, a_replica_with_a_damaged_entry_does_not_vote_for_a_shorter_log) {
   propose(1, "a");
   run(60);
   isolate(3);

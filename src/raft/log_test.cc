@@ -67,7 +67,7 @@ TEST(log, finds_the_last_entry_whose_term_is_at_most_the_given_term) {
   EXPECT_EQ(log.last_with_term_at_most(Index(5), Term(2)), Index());
 }
 
-TEST(log, compaction_keeps_the_term_of_its_base) {
+TEST(log, compaction_keeps_the_term_of_the_last_compacted_entry) {
   Log log = with_terms({1, 1, 2, 2, 3});
   persist(log, 1);
   for (uint64_t base = 1; base <= 5; ++base) {
@@ -141,7 +141,7 @@ TEST(log, eviction_keeps_entries_that_are_not_durable_or_not_applied) {
   EXPECT_EQ(log.cached_bytes(), 0u);
 }
 
-TEST(log, holes_limit_the_durable_index_until_they_are_filled_and_synced) {
+TEST(log, damaged_entries_limit_the_durable_index_until_they_are_repaired_and_synced) {
   Log log = with_terms({1, 1, 2, 2, 2});
   persist(log, 1);
   log.lose({Index(2), Index(3)});
@@ -163,7 +163,7 @@ TEST(log, holes_limit_the_durable_index_until_they_are_filled_and_synced) {
   EXPECT_EQ(log.durable(), Index(5));
 }
 
-TEST(log, each_repaired_hole_is_persisted_separately_before_new_entries) {
+TEST(log, each_repaired_range_of_entries_is_persisted_separately_before_new_entries) {
   Log log = with_terms({1, 1, 1, 1});
   persist(log, 1);
   log.lose({Index(1), Index(1)});
@@ -210,7 +210,7 @@ struct MendedRow {
   bool suspect;
 };
 
-TEST(recovery, the_recovered_state_is_made_consistent) {
+TEST(recovery, recovery_reconciles_the_log_with_the_snapshot_and_the_commit_index) {
   const auto run = [](uint64_t first, uint64_t term) { return TermRun{Index(first), Term(term)}; };
   const MendedRow rows[] = {
       {"nothing", 0, 0, 0, 0, {}, 0, 0, false},

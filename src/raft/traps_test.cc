@@ -74,7 +74,7 @@ class withholding : public traps {
   }
 };
 
-TEST_F(withholding, a_follower_that_lacks_the_entry_waits_for_a_later_snapshot) {
+TEST_F(withholding, a_follower_that_lacks_a_skipped_entry_catches_up_from_a_later_snapshot) {
   isolate(3);
   propose(1, "early");
   run(60);
@@ -93,7 +93,7 @@ TEST_F(withholding, a_follower_that_lacks_the_entry_waits_for_a_later_snapshot) 
   EXPECT_EQ(node(3).commit(), node(1).commit());
 }
 
-TEST_F(withholding, a_follower_that_has_the_entry_needs_no_snapshot_after_a_reconnect) {
+TEST_F(withholding, a_follower_that_already_has_a_skipped_entry_replicates_after_a_reconnect) {
   isolate(3);
   propose(1, "skipped");
   run(60);
@@ -142,7 +142,7 @@ TEST_F(traps, a_vote_is_not_given_before_it_is_durable) {
   EXPECT_TRUE(on_the_way<VoteAnswer>());
 }
 
-TEST_F(traps, a_partially_sent_batch_counts_only_up_to_its_last_delivered_entry) {
+TEST_F(traps, a_partly_replicated_batch_commits_only_up_to_its_last_acknowledged_entry) {
   build(3, 100);
   isolate(3);
   for (const char* word : {"a", "b", "c"}) {
@@ -241,7 +241,7 @@ TEST_F(traps, a_replica_that_extended_a_lease_still_withholds_its_vote_after_a_r
   EXPECT_NE(node(3).role(), Role::kLeader);
 }
 
-TEST_F(traps, a_snapshot_does_not_race_an_append) {
+TEST_F(traps, a_follower_applies_no_entries_while_it_installs_a_snapshot) {
   isolate(3);
   for (const char* word : {"a", "b"}) {
     propose(1, word);

@@ -299,7 +299,7 @@ std::string halt_at(const kv::Command& command) {
   return status.message();
 }
 
-TEST(levels, a_replica_halts_at_a_command_or_level_that_it_does_not_know) {
+TEST(levels, a_replica_halts_at_an_unknown_redis_command_or_format_version) {
   using Kind = kv::RedisBatch::Kind;
   const std::string known = "\3\3set\1k\1v";
   const std::string unknown = known + "\2\6future\1k";

@@ -122,7 +122,7 @@ TEST_F(BlockedPopTest, an_acknowledgement_refused_by_a_full_log_entry_is_sent_ag
   EXPECT_EQ(groups_.proposals, proposals + 2);
 }
 
-TEST_F(BlockedPopTest, a_node_that_was_paused_puts_the_element_back) {
+TEST_F(BlockedPopTest, a_popped_element_is_put_back_if_the_node_pauses_before_acknowledging_it) {
   push();
   blpop();
   rig_.run(Duration::seconds(3));
@@ -138,7 +138,7 @@ TEST_F(BlockedPopTest, a_follower_learns_of_a_push_from_the_leader) {
   EXPECT_EQ(reply_, kJob);
 }
 
-TEST_F(BlockedPopTest, a_new_pop_does_not_overtake_one_that_has_not_heard_of_the_push_yet) {
+TEST_F(BlockedPopTest, blocked_pops_on_a_follower_are_served_in_arrival_order) {
   groups_.led = false;
   const auto pop = blpop();
   rig_.run();
@@ -147,7 +147,7 @@ TEST_F(BlockedPopTest, a_new_pop_does_not_overtake_one_that_has_not_heard_of_the
   EXPECT_EQ(reply_, kJob);
 }
 
-TEST_F(BlockedPopTest, a_client_that_has_left_with_more_commands_in_its_pipeline_takes_nothing) {
+TEST_F(BlockedPopTest, a_disconnected_client_with_pipelined_commands_pops_no_element) {
   rig_.ask("BLMOVE q {q}taken LEFT LEFT 0\r\nGET q", "c");
   const auto pop = blpop();
   rig_.peer("c").hang_up();

@@ -96,7 +96,7 @@ TEST(resp, client_names_have_a_length_limit) {
 
 // ---- no request may exhaust the memory or block the event loop ----------------------------------
 
-TEST(resp, a_reply_of_a_handler_has_at_most_15_mib) {
+TEST(resp, keys_and_command_replies_larger_than_15_mib_are_refused) {
   Harness rig;
   EXPECT_EQ(rig.peer("a").ask(repeated({"COMMAND", "INFO"}, "client", 30'000)), kReplyTooLarge);
   EXPECT_EQ(rig.peer("a").ask(repeated({"COMMAND", "DOCS"}, "client", 30'000)), kReplyTooLarge);
@@ -107,7 +107,7 @@ TEST(resp, a_reply_of_a_handler_has_at_most_15_mib) {
   EXPECT_EQ(rig.ask("PING"), "+PONG\r\n");
 }
 
-TEST(resp, the_handlers_in_one_exec_share_the_limit_of_a_reply) {
+TEST(resp, the_commands_of_one_exec_share_one_reply_size_limit) {
   Harness rig;
   for (int round = 0; round < 2; ++round) {
     rig.ask("MULTI");

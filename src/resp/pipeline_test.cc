@@ -140,7 +140,7 @@ TEST_F(PipelineTest, nothing_is_sent_after_an_unknown_outcome) {
   EXPECT_EQ(groups_.proposals, 1u);
 }
 
-TEST_F(PipelineTest, started_batches_run_one_after_the_other) {
+TEST_F(PipelineTest, a_batch_is_sent_only_after_the_previous_batch_completes) {
   groups_.holds = true;
   std::string replies;
   for (const std::string_view step : {"1", "10"}) {

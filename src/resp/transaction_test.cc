@@ -45,7 +45,7 @@ TEST_F(TransactionTest, arguments_are_copied_and_passed_to_exec_with_the_watched
   EXPECT_EQ(transaction_.queued() + transaction_.watched(), 0u);
 }
 
-TEST_F(TransactionTest, a_read_after_the_commit_must_not_be_followed_by_a_write) {
+TEST_F(TransactionTest, a_write_after_info_in_a_transaction_is_refused) {
   transaction_.begin();
   EXPECT_EQ(queue({"info"}), "");
   EXPECT_EQ(queue({"get", "k"}), "");

@@ -146,7 +146,7 @@ TEST_F(CallsTest, responses_are_matched_to_their_calls_in_any_order) {
   EXPECT_EQ(timer_.timers(), 0u);
 }
 
-TEST_F(CallsTest, a_call_without_a_link_was_certainly_not_served) {
+TEST_F(CallsTest, a_call_to_a_disconnected_peer_fails_as_unavailable) {
   caller_.net.up_ = false;
   call("a");
   caller_.outbox.flush();
@@ -156,7 +156,7 @@ TEST_F(CallsTest, a_call_without_a_link_was_certainly_not_served) {
   EXPECT_EQ(timer_.timers(), 0u);
 }
 
-TEST_F(CallsTest, a_large_call_without_a_link_was_certainly_not_served) {
+TEST_F(CallsTest, a_large_call_to_a_disconnected_peer_fails_as_unavailable) {
   caller_.net.up_ = false;
   call("small");
   call(std::string(limits::kFrameBytesTarget, 'x'));
@@ -196,7 +196,7 @@ TEST_F(CallsTest, a_broken_link_to_another_node_does_not_fail_a_call) {
   EXPECT_TRUE(results_.empty());
 }
 
-TEST_F(CallsTest, a_call_that_is_not_answered_in_time_ends_once) {
+TEST_F(CallsTest, a_call_times_out_as_unknown_outcome_and_its_late_response_is_ignored) {
   call("a", Duration::millis(10));
   deliver_requests();
   timer_.advance(Duration::millis(9));

@@ -122,7 +122,7 @@ class Paced : public ::testing::Test {
   int done_ = 0;
 };
 
-TEST_F(Paced, small_commands_that_copy_a_large_value_wait_for_each_other) {
+TEST_F(Paced, small_commands_that_copy_a_large_value_are_proposed_one_at_a_time) {
   write(kv::Put{.key = "big", .value = std::string(limits::kValueBytesMax - 10, 'x')});
   node_.answer();
   time_.advance(Duration::seconds(1));
@@ -142,7 +142,7 @@ TEST_F(Paced, small_commands_that_copy_a_large_value_wait_for_each_other) {
   EXPECT_TRUE(state->get({}, "big", {}).value.ends_with("x12"));
 }
 
-TEST_F(Paced, commands_of_redis_wait_if_they_copy_a_large_value) {
+TEST_F(Paced, redis_commands_that_copy_a_large_value_are_throttled) {
   write(kv::Put{.key = "big", .value = std::string(limits::kValueBytesMax - 10, 'x')});
   node_.answer();
   node_.is_occupied = true;

@@ -79,7 +79,7 @@ TEST(operator_log, logs_each_change_once_and_repeated_failures_periodically) {
 }
 
 // The directories of a machine's other processes are inside that of its first process.
-TEST(removal_message, only_the_first_process_of_a_host_is_advised_to_keep_its_directory) {
+TEST(removal_message, only_the_first_of_several_processes_on_a_host_is_told_to_keep_its_data) {
   const auto line_for = [](uint32_t processes, uint32_t node) {
     const Stamp wall;
     const listener::FakeClock clock(wall);

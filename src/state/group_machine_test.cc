@@ -159,7 +159,7 @@ TEST_F(EntryBudget, a_service_that_has_exhausted_its_budget_does_not_affect_othe
   EXPECT_EQ(apply("LLL"), "LL-");
 }
 
-TEST_F(EntryBudget, all_services_together_have_a_limit_too) {
+TEST_F(EntryBudget, the_total_work_of_all_services_per_log_entry_is_limited) {
   EXPECT_EQ(apply("KKKKKQQlKlkc"), "KKKKKQQlK-kc");
 }
 
@@ -167,7 +167,7 @@ TEST_F(EntryBudget, queries_during_a_yield_do_not_count_against_the_budget) {
   EXPECT_EQ(apply("lllll"), "lllll");
 }
 
-TEST_F(EntryBudget, a_budget_refusal_is_not_stored_and_does_not_hide_a_stored_response) {
+TEST_F(EntryBudget, exceeding_the_work_limit_does_not_affect_idempotent_retries) {
   const CommandKey key = CommandKey::of("key");
   EXPECT_EQ(apply("LLl", key), "LL-");
   EXPECT_EQ(apply("l", key), "l");

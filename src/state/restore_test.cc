@@ -54,7 +54,7 @@ TEST_F(Restoring, the_old_state_serves_until_the_commit_and_every_step_may_be_re
   }
 }
 
-TEST_F(Restoring, the_token_floor_survives_a_snapshot) {
+TEST_F(Restoring, the_minimum_fencing_token_set_by_a_restore_survives_a_snapshot) {
   step({Kind::kBegin, 7});
   load(0, SIZE_MAX);
   step({Kind::kCommit, 7});
@@ -67,7 +67,7 @@ TEST_F(Restoring, the_token_floor_survives_a_snapshot) {
   EXPECT_EQ(context.index.value(), context.token_floor + 1);
 }
 
-TEST_F(Restoring, a_restore_of_only_the_users_keeps_the_data_and_raises_the_token_floor) {
+TEST_F(Restoring, restoring_only_users_keeps_the_data_and_raises_the_minimum_fencing_token) {
   target_.word("old");
   step({.kind = Kind::kBegin, .id = 7, .only_users = true});
   load(0, SIZE_MAX);

@@ -57,7 +57,7 @@ TEST(sessions, the_older_half_of_the_stored_responses_is_dropped_at_the_size_lim
   EXPECT_EQ(answers.bytes(), 0u);
 }
 
-TEST(sessions, expire_only_by_command_and_never_while_in_use) {
+TEST(sessions, only_idle_sessions_expire_and_only_through_a_log_entry) {
   Group group;
   const SessionId idle = session_of_node(16);
   const Duration lease = Duration::millis(limits::kSessionTtlMillisMax) / 8 * 9;
@@ -84,7 +84,7 @@ TEST(sessions, an_expire_command_with_a_future_time_removes_only_sessions_that_a
   EXPECT_TRUE(group.machine.sessions().is_open(kSession));
 }
 
-TEST(sessions, stay_open_when_the_clock_of_a_new_leader_is_ahead) {
+TEST(sessions, sessions_stay_open_when_the_clock_of_a_new_leader_is_ahead) {
   Group group;
   EXPECT_EQ(group.in_slot("a", 0), "1:a");
   group.change_leader(Duration::millis(2 * limits::kSessionTtlMillisMax));
@@ -131,7 +131,7 @@ TEST(idempotency, no_key_or_session_is_evicted_within_the_retry_window) {
   group.machine.check_invariants();
 }
 
-TEST(idempotency, a_key_that_is_marked_as_a_retry_twice_keeps_the_larger_age) {
+TEST(idempotency, the_request_age_in_a_retried_idempotency_key_never_decreases) {
   const CommandKey key = CommandKey::of("0");
   const CommandKey marked = repeated(key, Duration::seconds(20));
   EXPECT_EQ(repeated(marked, Duration::seconds(1)), marked);
@@ -166,7 +166,7 @@ TEST(idempotency, a_late_request_that_is_marked_as_a_retry_is_never_run_again) {
 }
 
 // No single clock measures the time between two leaders, so a jump may be due to a wrong clock.
-TEST(idempotency, are_kept_when_the_clock_of_a_new_leader_is_ahead) {
+TEST(idempotency, idempotency_keys_do_not_expire_early_if_the_clock_of_a_new_leader_is_ahead) {
   Group group;
   EXPECT_EQ(group.keyed("a", "one"), "1:a");
   group.now = group.now + Duration::seconds(60);

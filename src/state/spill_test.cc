@@ -185,7 +185,7 @@ TEST(spill, items_can_be_restored_in_any_order) {
 }
 
 // A discard may take effect long after it was requested.
-TEST(spill, after_a_restore_nothing_is_written_where_the_newest_block_was_discarded) {
+TEST(spill, items_added_after_a_restore_are_readable_although_the_newest_block_was_freed) {
   StringDisk disk(0);
   Spill first;
   Filled filled(first);

@@ -161,7 +161,7 @@ TEST(table, behaves_like_a_map) {
 }
 
 // Such keys are found in the ordered index, and a change follows the path of that search.
-TEST(table, behaves_like_a_map_with_unhashed_keys_and_outdated_paths) {
+TEST(table, inserts_and_erases_with_stale_lookup_hints_match_a_reference_map) {
   Prng prng(testing::seed(1));
   Table table('u');
   std::map<std::string, std::string> model;
@@ -314,7 +314,7 @@ TEST(table, a_random_key_is_drawn_uniformly_from_a_range) {
   }
 }
 
-TEST(table, ranks_follow_inserts_and_erasures) {
+TEST(table, key_ranks_stay_correct_after_random_inserts_and_erases) {
   Table table;
   std::map<std::string, int> model;
   Prng prng(7);
@@ -440,7 +440,7 @@ TEST(table, many_new_keys_do_not_make_one_snapshot_chunk_large) {
   EXPECT_GE(pieces, 10u);
 }
 
-TEST(table, keys_appended_after_their_prefix_range_need_no_extra_memory_during_a_snapshot) {
+TEST(table, appending_keys_during_a_snapshot_needs_no_extra_memory) {
   Table frozen;
   Table other;
   for (const char* const key : {"", "a", "key 1", "z", "\xff"}) {
@@ -521,7 +521,7 @@ TEST(slab, allocations_do_not_overlap_and_empty_chunks_are_freed) {
   EXPECT_EQ(slab.allocate(8), 0u);
 }
 
-TEST(slab, a_wide_chunk_has_more_blocks_and_can_be_compacted) {
+TEST(slab, compacting_large_chunks_frees_memory_and_preserves_block_contents) {
   constexpr size_t kBlockBytes = 104;
   Slab slab(0);
   std::vector<Slab::Ref> refs;

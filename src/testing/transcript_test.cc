@@ -125,7 +125,7 @@ TEST(transcript, a_difference_is_one_failure_per_file_and_names_the_line) {
       << failures[0];
 }
 
-TEST(transcript, missing_and_superfluous_lines_are_differences) {
+TEST(transcript, the_diff_shows_missing_and_extra_lines) {
   EXPECT_EQ(describe_difference({"a", "b"}, {"a", "b"}), "");
   EXPECT_EQ(describe_difference({"a", "b"}, {"b"}), "  - a\n    b\n");
   EXPECT_EQ(describe_difference({"b"}, {"a", "b"}), "  + a\n    b\n");
@@ -146,7 +146,7 @@ TEST(transcript, rewriting_replaces_only_the_expected_parts) {
   EXPECT_EQ(fs::exists(directory.path() + "/story.txt.new"), false);
 }
 
-TEST(transcript, a_rewrite_variable_of_zero_does_not_rewrite) {
+TEST(transcript, expected_output_is_not_rewritten_if_the_environment_variable_is_zero) {
   const Directory directory;
   const Rewrite off("0");
   directory.write("story.txt", "add 1\n----\nwrong\n");
@@ -181,7 +181,7 @@ TEST(transcript, a_parsed_transcript_renders_to_the_same_text) {
   EXPECT_EQ(render_transcript(parse_transcript(text)), text);
 }
 
-TEST(line, words_and_options_are_told_apart) {
+TEST(line, a_line_is_parsed_into_a_command_positional_arguments_and_options) {
   const Line line = parse_line("put  \"a key\" x=1 ttl=10s fast =odd a=b=c q=\"two words\"", 7);
   EXPECT_EQ(line.verb, "put");
   EXPECT_EQ(line.number, 7);
@@ -198,7 +198,7 @@ TEST(line, a_quoted_word_keeps_any_byte) {
   EXPECT_EQ(parse_line(R"(x "a=b" "")", 1).args, (std::vector<std::string>{"a=b", ""}));
 }
 
-TEST(line, a_bad_line_says_why) {
+TEST(line, the_parse_error_for_a_malformed_line_gives_the_reason) {
   struct Row {
     const char* raw;
     const char* error;
@@ -223,7 +223,7 @@ TEST(line, a_bad_line_says_why) {
   }
 }
 
-TEST(line, times_have_units) {
+TEST(line, a_duration_is_parsed_only_with_a_valid_unit_suffix) {
   struct Row {
     const char* word;
     int64_t micros;

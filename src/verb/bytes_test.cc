@@ -47,7 +47,7 @@ using Old = std::variant<Paint>;
 using New = std::variant<NewPaint, Paint>;
 using OldMachine = MachineVerbs<Old, Old, std::variant<Status, Done>>;
 
-TEST(verb_bytes, the_lowest_version_that_carries_the_value_is_written) {
+TEST(verb_bytes, a_command_is_encoded_in_the_oldest_version_that_can_represent_it) {
   const struct {
     NewPaint verb;
     std::string_view bytes;
@@ -95,7 +95,7 @@ TEST(verb_bytes, a_new_field_of_a_nested_item_raises_the_version_of_its_command)
   EXPECT_EQ(std::get<PaintAll>(back), (PaintAll{{{"v", 0, 0}, {"w", 6, 0}}}));
 }
 
-TEST(verb_bytes, a_copy_of_a_command_has_the_fields_of_all_versions) {
+TEST(verb_bytes, copying_a_command_preserves_fields_added_in_later_versions) {
   const NewPaint verb{"w", 6, 2};
   EXPECT_EQ(*OwnedVerb(verb), verb);
 }

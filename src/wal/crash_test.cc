@@ -209,7 +209,7 @@ TEST(wal_crash, a_segment_cut_at_every_byte_loses_nothing_silently) {
   }
 }
 
-TEST(wal_crash, a_segment_shorter_than_its_allocated_size_makes_every_log_tail_suspect) {
+TEST(wal_crash, a_shortened_segment_file_is_reported_as_possible_data_loss) {
   LogFixture log;
   log.loop.advance(Duration::seconds(1));  // lets the log create spare segments
   log.restart(CrashEffect::kKeep);
@@ -249,7 +249,7 @@ std::string write_into_a_new_segment(Written& log, size_t spares, size_t filler_
 
 // The segment is a spare or a new file. It begins with a restart, with a batch that does not fit
 // into the one before, or with a batch that is larger than a segment.
-TEST(wal_crash, a_truncated_deleted_or_zeroed_newest_segment_makes_every_tail_suspect) {
+TEST(wal_crash, a_truncated_deleted_or_zeroed_newest_segment_flags_all_groups_for_data_loss) {
   for (const auto& [spares, filler_bytes] :
        {std::pair<size_t, size_t>{0, 0}, {1, 0}, {0, 65'200}, {1, 65'200}, {1, 70'000}}) {
     Written log;
@@ -280,7 +280,7 @@ TEST(wal_crash, a_truncated_deleted_or_zeroed_newest_segment_makes_every_tail_su
   }
 }
 
-TEST(wal_crash, a_log_tail_stays_suspect_until_the_caller_clears_the_flag) {
+TEST(wal_crash, the_data_loss_flag_of_a_log_persists_until_the_caller_clears_it) {
   Written log;
   log.mark();
   const auto spans = batches_of(log.disk, log.path);
@@ -328,7 +328,7 @@ TEST(wal_crash, a_log_tail_stays_suspect_until_the_caller_clears_the_flag) {
 
 // Another leader's entry of term 1 at the same index was never committed; it must not fill the
 // hole.
-TEST(wal_crash, entries_lost_with_their_terms_are_given_the_term_that_follows) {
+TEST(wal_crash, recovery_infers_the_terms_of_destroyed_entries_from_later_records) {
   LogFixture log;
   log.append(1, 1, {"one", "two"}, 1);
   log.state(1, {Term(1), NodeId(1), Index(1)});
@@ -354,7 +354,7 @@ TEST(wal_crash, entries_lost_with_their_terms_are_given_the_term_that_follows) {
   EXPECT_EQ(terms, "0:0 1:1 2:2 5:3 ");
 }
 
-TEST(wal_crash, a_hole_is_filled_by_a_repair_and_stays_filled) {
+TEST(wal_crash, a_repaired_entry_survives_a_restart) {
   Written log;
   log.mark();
   const std::string& bytes = log.disk.node(log.path).bytes;
@@ -370,7 +370,7 @@ TEST(wal_crash, a_hole_is_filled_by_a_repair_and_stays_filled) {
   EXPECT_TRUE(log.group(1)->holes.empty());
 }
 
-TEST(wal_crash, an_entry_of_another_term_in_a_hole_replaces_what_follows) {
+TEST(wal_crash, overwriting_a_damaged_entry_with_another_term_truncates_later_entries) {
   Written log;
   log.mark();
   const std::string& bytes = log.disk.node(log.path).bytes;
@@ -383,7 +383,7 @@ TEST(wal_crash, an_entry_of_another_term_in_a_hole_replaces_what_follows) {
   EXPECT_EQ(log.contents(1), "1:one 2:two 3:THREE");
 }
 
-TEST(wal_crash, bit_rot_found_by_a_read_becomes_a_persistent_hole) {
+TEST(wal_crash, bit_rot_found_by_a_read_marks_only_that_entry_as_damaged) {
   Written log;
   const std::string& bytes = log.disk.node(log.path).bytes;
   log.disk.flip(log.path, bytes.find("three"), 1);
@@ -392,7 +392,7 @@ TEST(wal_crash, bit_rot_found_by_a_read_becomes_a_persistent_hole) {
   EXPECT_EQ(log.contents(2), kTwo);
 }
 
-TEST(wal_crash, a_hole_is_remembered_after_its_segment_is_deleted) {
+TEST(wal_crash, an_entry_stays_marked_as_damaged_after_its_segment_is_deleted) {
   LogFixture log;
   log.options.segment_bytes = 4096;
   log.options.rewrite_after_segments = 2;
@@ -480,7 +480,7 @@ TEST(wal_crash, a_crash_at_every_step_of_recovery_changes_nothing) {
   }
 }
 
-TEST(wal_crash, an_unreadable_sector_is_a_hole_not_a_failure) {
+TEST(wal_crash, an_unreadable_sector_damages_its_entries_but_the_log_still_opens) {
   Written log;
   log.mark();
   log.append(2, 3, {std::string(20'000, 'q')});

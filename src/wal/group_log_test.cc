@@ -117,7 +117,7 @@ TEST(group_log, the_byte_count_covers_only_the_remaining_entry_ranges) {
   EXPECT_EQ(log.bytes(), 0u);
 }
 
-TEST(group_log, a_gap_left_by_a_put_is_a_hole) {
+TEST(group_log, skipped_indexes_are_reported_as_missing_entries) {
   GroupLog log(GroupId(1));
   log.put(Index(5), Index(6), {Index(5), 1, 0, 10});
   log.check();

@@ -261,7 +261,7 @@ TEST(snapshot_store, a_temporarily_unreadable_snapshot_is_neither_marked_damaged
   EXPECT_EQ(test.read_all(), body) << "it was only unreadable, not damaged";
 }
 
-TEST(snapshot_store, a_read_that_fails_once_costs_no_snapshot) {
+TEST(snapshot_store, a_transient_read_error_at_open_does_not_discard_the_snapshot) {
   Fixture test;
   ASSERT_TRUE(test.write(Fixture::info(), "body").ok());
   int opened = 0;

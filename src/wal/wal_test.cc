@@ -302,7 +302,7 @@ TEST(wal, a_record_larger_than_a_segment_gets_one_of_its_own) {
   EXPECT_EQ(log.contents(1), "1:a 2:b*50000 3:c");
 }
 
-TEST(wal, a_failed_sync_is_final) {
+TEST(wal, every_flush_fails_after_one_sync_has_failed) {
   LogFixture log;
   log.append(1, 1, {"a"});
   log.disk.fail_at(2);  // the write succeeds and its sync fails
@@ -364,7 +364,7 @@ TEST(wal, a_failed_open_does_not_affect_the_next_open) {
   }
 }
 
-TEST(wal, a_torn_write_that_looks_like_a_flipped_bit_is_cut) {
+TEST(wal, a_last_batch_with_two_flipped_bits_is_truncated_as_a_torn_write) {
   for (const bool is_torn : {false, true}) {
     LogFixture log;
     log.append(1, 1, {"a"});

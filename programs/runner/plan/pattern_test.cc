@@ -31,7 +31,7 @@ struct PatternRow {
   bool found;
 };
 
-TEST(pattern, matches_as_cmake_does) {
+TEST(pattern, regular_expressions_follow_the_cmake_dialect) {
   const PatternRow rows[] = {{"ab", "xxabxx", true},
                              {"ab", "a b", false},
                              {"a.c", "a\nc", true},

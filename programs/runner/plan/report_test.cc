@@ -110,7 +110,7 @@ TEST(screen, a_failure_shows_its_reason_and_suggests_the_next_command) {
             "    expected 1\n");
 }
 
-TEST(screen, a_green_run_ends_with_one_line) {
+TEST(screen, the_summary_of_a_passing_run_is_one_line) {
   Story story;
   story.add("a", 0);
   story.end(story.start(), Outcome::kPassed);
@@ -147,7 +147,7 @@ TEST(screen, shows_the_workers_of_a_cluster) {
             "  x        lost       3.0 s ago");
 }
 
-TEST(reports, a_flaky_and_a_failed_test_keep_their_attempts) {
+TEST(reports, reports_include_the_retries_of_flaky_and_failed_tests) {
   Story story;
   story.add("Suite.flaky", 2);
   story.add("tests/test_a.py::TestB::test_c[x.y]", 1);

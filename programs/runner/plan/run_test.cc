@@ -109,7 +109,7 @@ std::string verdicts(const runner::Run& run) {
 // These tests are short enough to share a process.
 const std::vector<std::string> kNames = {"a", "b", "c"};
 
-TEST(run, a_crash_marks_one_test_and_the_rest_runs_again) {
+TEST(run, a_crash_fails_only_the_running_test_and_the_remaining_tests_still_run) {
   runner::Run run({1, 0, 0, {}}, {});
   add_program(run, kNames, false);
   Player machine(run);
@@ -119,7 +119,7 @@ TEST(run, a_crash_marks_one_test_and_the_rest_runs_again) {
   EXPECT_TRUE(run.is_over());
 }
 
-TEST(run, a_process_that_ends_with_zero_without_a_result_has_failed) {
+TEST(run, a_test_counts_as_crashed_if_its_process_exits_with_zero_without_a_result) {
   runner::Run run({1, 0, 0, {}}, {});
   add_program(run, kNames, false);
   Player machine(run);
@@ -137,7 +137,7 @@ TEST(run, a_killed_test_is_retried_once) {
   EXPECT_EQ(verdicts(run), "a passed, b passed, c passed");
 }
 
-TEST(run, a_test_from_ctest_fails_only_if_it_fails_alone) {
+TEST(run, a_ctest_test_that_fails_in_a_batch_passes_if_its_separate_rerun_passes) {
   for (const bool alone_too : {false, true}) {
     runner::Run run({1, 0, 0, {}}, {});
     add_program(run, kNames, true);
@@ -151,7 +151,7 @@ TEST(run, a_test_from_ctest_fails_only_if_it_fails_alone) {
   }
 }
 
-TEST(run, a_program_that_fails_after_its_tests_have_passed_is_not_green) {
+TEST(run, a_passed_test_counts_as_failed_if_its_process_then_exits_with_an_error) {
   runner::Run run({1, 0, 0, {}}, {});
   add_program(run, {"a"}, false);
   Player machine(run);
@@ -174,7 +174,7 @@ TEST(run, retries_distinguish_flaky_from_failed_tests) {
   EXPECT_EQ(run.ledger().failures(), 1U);
 }
 
-TEST(run, fail_fast_starts_nothing_more) {
+TEST(run, fail_fast_starts_no_test_after_the_first_failure) {
   runner::Run run({1, 0, 1, {}}, {});
   for (const std::string& name : kNames) {
     runner::Test test;
@@ -237,7 +237,7 @@ TEST(run, an_interrupt_leaves_no_failures) {
 
 FileShard file(const std::string& name) { return {name, {}, false, {}, 0, {}}; }
 
-TEST(run, the_rest_of_a_file_runs_again_after_a_crash) {
+TEST(run, the_remaining_tests_of_a_file_run_in_a_new_process_after_a_crash) {
   runner::Run run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
   auto process = run.next_process();
@@ -253,7 +253,7 @@ TEST(run, the_rest_of_a_file_runs_again_after_a_crash) {
   EXPECT_EQ(verdicts(run), "f::a passed, f::b crashed, f::c not run, f::d not run");
 }
 
-TEST(run, a_file_that_ends_without_a_result_of_a_test_is_not_green) {
+TEST(run, a_discovered_test_that_reports_no_result_counts_as_failed) {
   runner::Run run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
   const auto process = run.next_process();
@@ -262,7 +262,7 @@ TEST(run, a_file_that_ends_without_a_result_of_a_test_is_not_green) {
   EXPECT_EQ(verdicts(run), "f::a failed");
 }
 
-TEST(run, a_crash_while_a_file_is_imported_is_the_files_failure) {
+TEST(run, a_crash_while_importing_a_test_file_marks_the_file_as_crashed) {
   runner::Run run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
   const auto process = run.next_process();
@@ -272,7 +272,7 @@ TEST(run, a_crash_while_a_file_is_imported_is_the_files_failure) {
   EXPECT_TRUE(run.is_over());
 }
 
-TEST(run, a_ready_worker_gets_more_before_its_last_result) {
+TEST(run, a_ready_worker_gets_the_next_test_file_before_it_reports_its_last_result) {
   runner::Run run({1, 0, 0, {}}, {});
   run.add_file(file("f"));
   run.add_file(file("g"));

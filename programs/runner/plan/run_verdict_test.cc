@@ -139,7 +139,7 @@ std::set<std::string> play_suite(runner::Run& run, const Process& process, Prng&
   return failed;
 }
 
-TEST(conclusion, a_suite_has_passed_exactly_if_its_last_run_has_and_no_failed_test_is_missing) {
+TEST(conclusion, a_retried_suite_passes_only_if_its_last_attempt_passes_all_earlier_failures) {
   std::map<RunVerdict, size_t> seen;
   for (uint64_t round = 0; round < 2'000; ++round) {
     Prng prng(quorate::testing::seed(round));

@@ -43,7 +43,7 @@ TEST(schedule, no_more_items_run_at_once_than_there_are_slots) {
   EXPECT_EQ(take_all(schedule), (Processes{{2}}));
 }
 
-TEST(schedule, an_item_that_wants_more_slots_than_there_are_gets_all) {
+TEST(schedule, a_test_that_requests_more_cpu_slots_than_exist_is_still_scheduled) {
   Schedule schedule(2, {});
   runner::Test wide = lasting(30);
   wide.slots = 16;

@@ -38,7 +38,7 @@ std::vector<WorkerState> workers(const std::vector<std::string>& names) {
   return all;
 }
 
-TEST(tracker, tests_of_a_batch_share_a_slot_and_follow_each_other) {
+TEST(tracker, batched_tests_are_recorded_as_running_sequentially_in_one_worker_slot) {
   RemoteRunTracker tracker;
   for (const char* name : {"a", "b", "c", "d"}) {
     (void)tracker.add_task({name}, Duration::millis(10));
@@ -98,7 +98,7 @@ TEST(tracker, a_result_that_is_reported_repeatedly_counts_once) {
   EXPECT_EQ(tracker.ledger().failures(), 0U);
 }
 
-TEST(tracker, a_flaky_test_keeps_the_worker_on_which_it_failed) {
+TEST(tracker, the_record_of_a_flaky_test_names_the_worker_on_which_it_failed) {
   RemoteRunTracker tracker;
   (void)tracker.add_task({"a"}, {});
   TaskUpdate update = ended(1, "build-1", "7-1-60", Outcome::kPassed);
@@ -113,7 +113,7 @@ TEST(tracker, a_flaky_test_keeps_the_worker_on_which_it_failed) {
   EXPECT_EQ(record.attempts[1].attempt, "7-1-60");
 }
 
-TEST(tracker, a_worker_is_lost_only_if_it_had_tests) {
+TEST(tracker, a_vanished_worker_is_reported_as_lost_only_if_it_was_running_tests) {
   RemoteRunTracker tracker;
   (void)tracker.add_task({"a"}, {});
   EXPECT_TRUE(tracker.take_workers(workers({"idle", "busy"}), at(0)).empty());

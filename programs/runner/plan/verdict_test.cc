@@ -99,7 +99,7 @@ struct ExplainRow {
   const char* message;
 };
 
-TEST(explain, finds_the_check_that_failed) {
+TEST(explain, the_failed_assertion_and_its_location_are_extracted_from_test_output) {
   const ExplainRow rows[] = {
       {"noise\n/src/a_test.cc:12: Failure\nExpected equality\n  Which is: 1\n[  FAILED  ] a.b\n",
        "/src/a_test.cc:12", "Expected equality Which is: 1"},

@@ -96,7 +96,7 @@ TEST(wait_checker, finds_the_owners_that_wait_for_a_free_lock) {
   EXPECT_EQ(read("1 a r:x | r:y").needless(), (std::set<DeadlockOracle::OwnerKey>{{"y", 1}}));
 }
 
-TEST(wait_checker, a_refused_request_can_be_added_to_check_that_it_would_deadlock) {
+TEST(wait_checker, adding_a_lock_request_that_closes_a_cycle_reports_a_deadlock) {
   DeadlockOracle waits = read("1 a x; 1 b y | x");
   EXPECT_TRUE(waits.stuck().empty());
   waits.ask({.who = {lock::DomainId(1), "y"}, .items = {{.name = "a"}}}, false);

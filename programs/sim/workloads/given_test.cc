@@ -99,7 +99,7 @@ TEST(token_checker, tokens_are_classified_as_new_reentered_or_granted_twice) {
   }
 }
 
-TEST(token_checker, an_owner_reenters_its_held_locks_and_gets_a_new_token_for_the_rest) {
+TEST(token_checker, a_lock_counts_as_reentered_only_if_its_owner_held_it_continuously) {
   const auto explanation = [](bool is_lost, bool is_taken) {
     TokenChecker given;
     lock::Acquire asked{.who = {lock::DomainId(2), "a"}, .items = {{.name = "x"}}};
@@ -121,7 +121,7 @@ TEST(token_checker, an_owner_reenters_its_held_locks_and_gets_a_new_token_for_th
   EXPECT_FALSE(explanation(false, true));
 }
 
-TEST(token_checker, groups_have_tokens_of_their_own) {
+TEST(token_checker, fencing_tokens_are_tracked_separately_per_raft_group) {
   TokenChecker given;
   const lock::Acquire asked{.who = {lock::DomainId(1), "a"}, .items = {{.name = "x"}}};
   EXPECT_EQ(given.note(GroupId(1), asked, Token(1), Instant()), kNew);

@@ -156,7 +156,7 @@ TEST_F(disk, a_later_sync_does_not_make_the_writes_of_a_failed_sync_durable) {
   EXPECT_GT(lost, 10);
 }
 
-TEST_F(disk, a_full_disk_refuses_growth_and_takes_overwrites) {
+TEST_F(disk, a_full_disk_refuses_appends_but_accepts_overwrites) {
   DiskModel small;
   small.capacity_bytes = 10;
   image.set_model(small);

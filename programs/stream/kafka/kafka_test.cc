@@ -58,7 +58,7 @@ class Topics : public testing::Test {
 };
 
 // A sealed part whose end is not past the end of the previous part would count as already sent.
-TEST_F(Topics, a_sink_counts_the_rows_that_it_merges_from_its_copies) {
+TEST_F(Topics, the_row_count_of_a_sink_includes_rows_merged_from_parallel_sinks) {
   const auto copy = sink();
   push(*copy, 3);
   const auto whole = sink();
@@ -70,7 +70,7 @@ TEST_F(Topics, a_sink_counts_the_rows_that_it_merges_from_its_copies) {
 }
 
 // Partitions may be added to the topic later.
-TEST_F(Topics, a_reader_without_a_partition_waits_for_one) {
+TEST_F(Topics, a_kafka_reader_without_a_partition_stays_idle_unless_its_input_is_bounded) {
   MockBrokers brokers;
   brokers.create("t", 1);
   for (const bool is_bounded : {false, true}) {

@@ -36,7 +36,7 @@ TEST_F(SettledMessagesTest, a_message_is_remembered_while_it_may_still_be_redeli
 
 // All message leases expire while a job waits for its sink. The messages are redelivered when the
 // job reads again.
-TEST_F(SettledMessagesTest, no_message_is_forgotten_while_nobody_reads) {
+TEST_F(SettledMessagesTest, message_ids_kept_for_deduplication_do_not_expire_while_reads_pause) {
   read_for(seconds(1));
   messages_.add("1-17", "1-17-2");
   for (int wait = 0; wait < 3; ++wait) {

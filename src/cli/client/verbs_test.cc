@@ -98,7 +98,7 @@ Store full_store() {
           .tags = {{"t", "v"}}};
 }
 
-TEST(typed_requests, defaults_are_left_out_unless_a_preset_would_replace_them) {
+TEST(typed_requests, a_default_value_is_omitted_unless_the_server_would_assume_another) {
   EXPECT_EQ(line_of({.box = "a"}), R"(POST /v1/boxes/a/store {"lease":"0ms"})");
 }
 

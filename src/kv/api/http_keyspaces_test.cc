@@ -50,7 +50,7 @@ TEST_F(KeyspacesOverHttp, every_route_accepts_a_keyspace) {
             "{\"count\":3,\"more\":false}\n");
 }
 
-TEST_F(KeyspacesOverHttp, a_single_partition_allows_transactions_and_watches_on_all_keys) {
+TEST_F(KeyspacesOverHttp, a_keyspace_with_one_partition_allows_transactions_across_any_keys) {
   say(Method::kPost, "/v1/keyspaces", R"({"name":"one"})");
   const std::string keys = R"({"then":[{"op":"put","key":"a","value":"1"},)"
                            R"({"op":"put","key":"b","value":"1"},)"

@@ -45,7 +45,7 @@ struct ConditionRow {
   int status;
 };
 
-TEST_F(KvOverHttp, conditions_hold_or_the_write_is_refused) {
+TEST_F(KvOverHttp, a_conditional_put_returns_the_http_status_for_its_precondition) {
   say(Method::kPut, "/v1/kv/here", "1");
   const ConditionRow rows[] = {
       {"here?if_absent", "", "", 409},         {"gone?if_present=true", "", "", 404},

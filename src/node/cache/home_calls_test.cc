@@ -157,7 +157,7 @@ TEST_F(HomeCallsTest, changes_of_a_key_keep_their_order) {
   EXPECT_EQ(heard(), "done done 3+ ");
 }
 
-TEST_F(HomeCallsTest, nothing_is_served_before_the_leadership_is_certain) {
+TEST_F(HomeCallsTest, cache_requests_wait_until_leadership_is_confirmed) {
   ports.certain = false;
   put("1");
   get();

@@ -8,7 +8,7 @@
 namespace quorate::node {
 namespace {
 
-TEST_F(OneLeader, a_recreated_replica_is_a_new_incarnation_and_starts_as_suspect) {
+TEST_F(OneLeader, a_recreated_replica_is_a_new_instance_and_is_flagged_for_possible_data_loss) {
   Replicas& replicas = node_->replicas();
   const uint64_t birth = 2;  // the replica of group 0 was created first
   ASSERT_EQ(replicas.find(kGroup, birth), &group());

@@ -106,7 +106,7 @@ TEST_F(LoadedNode, writers_are_slowed_down_so_that_the_log_stays_bounded) {
   stop();
 }
 
-TEST(SnapshotBacklog, the_groups_that_are_behind_share_half_of_the_rate_of_snapshots) {
+TEST(SnapshotBacklog, groups_with_overdue_snapshots_are_throttled_to_half_the_snapshot_rate) {
   SnapshotBacklog backlog;
   const Instant now = Instant() + Duration::seconds(10);
   backlog.on_snapshot_begun(now - Duration::seconds(2));

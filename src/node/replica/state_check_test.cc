@@ -47,7 +47,7 @@ TEST(state_check, a_leader_sends_its_digest_after_new_entries_and_repeats_it_for
   EXPECT_EQ(said(Index(8)), 5);
 }
 
-TEST(state_check, a_differing_digest_means_another_history_at_first_and_a_mismatch_later) {
+TEST(state_check, a_wrong_state_digest_means_a_diverged_log_unless_an_earlier_digest_matched) {
   StateCheck check{Index(4)};
   EXPECT_FALSE(check.waits_for(Index(5)));
   ASSERT_TRUE(check.expect(mark(5, 55)));

@@ -38,7 +38,7 @@ class Heavy : public ::testing::Test {
   uint32_t user_ = 0;
 };
 
-TEST_F(Heavy, a_command_waits_if_comparing_its_keys_would_take_long) {
+TEST_F(Heavy, a_command_is_assumed_to_conflict_if_it_has_too_many_keys_to_compare) {
   const auto keys = [](size_t count, uint64_t key) {
     return TouchedKeys{.lines = std::vector(count, coherence::LineId(key))};
   };
@@ -118,7 +118,7 @@ TEST_F(Heavy, the_pause_after_a_command_grows_with_its_work_up_to_a_limit) {
   EXPECT_EQ(after(HeavyCommands::kPauseMax), "2 ");
 }
 
-TEST_F(Heavy, the_pause_after_a_command_can_be_half_of_its_duration) {
+TEST_F(Heavy, a_large_command_can_delay_the_next_one_by_half_of_its_own_duration) {
   add("a", 8 * kMebibyte, 1);
   add("b", 8 * kMebibyte, 2);
   EXPECT_EQ(after({}), "a ");
@@ -151,7 +151,7 @@ TEST_F(Heavy, a_group_without_a_majority_does_not_delay_others_for_long) {
   EXPECT_EQ(after(HeavyCommands::kTimeout), "b ");
 }
 
-TEST_F(Heavy, the_time_of_the_next_change_is_known_so_that_no_timer_polls) {
+TEST_F(Heavy, the_queue_of_large_commands_reports_when_it_next_needs_a_timer_wakeup) {
   add("a", 8 * kMebibyte, 1);
   EXPECT_EQ(commands_.next_change(now_), now_);
   EXPECT_EQ(after({}), "a ");

@@ -48,7 +48,7 @@ class NotificationsTest : public ::testing::Test,
   size_t notifications_ = 0;
 };
 
-TEST_F(NotificationsTest, the_next_entry_triggers_one_notification_and_only_on_request) {
+TEST_F(NotificationsTest, a_read_can_request_a_single_notification_of_the_next_write) {
   EXPECT_EQ(notifications_after_a_read({}), 0u);
   EXPECT_EQ(notifications_after_a_write(), 0u);
   for (const auto consistency :
@@ -60,7 +60,7 @@ TEST_F(NotificationsTest, the_next_entry_triggers_one_notification_and_only_on_r
   }
 }
 
-TEST_F(NotificationsTest, the_death_of_the_notifying_node_triggers_a_notification) {
+TEST_F(NotificationsTest, a_node_waiting_for_changes_is_woken_when_the_leader_dies) {
   EXPECT_EQ(notifications_after_a_read(state::kWithNotification), 0u);
   stop(map(asker_)->groups[group_.value()].reported.leader);
   EXPECT_GE(notifications_within(Duration::seconds(3)), 1u);

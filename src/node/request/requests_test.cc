@@ -19,7 +19,7 @@ TEST_F(OneLeader, a_command_for_a_group_without_a_leader_waits_until_its_deadlin
   EXPECT_TRUE(node_->requests().is_idle());
 }
 
-TEST_F(OneLeader, only_internal_requests_pass_while_the_rights_are_unconfirmed) {
+TEST_F(OneLeader, client_requests_are_refused_while_permissions_may_be_outdated) {
   node_->requests().serve_clients_until(Instant());
   const std::string body = state::encode_ready_query({});
   state::Query query{kGroup, state::ServiceId::kKv, {}, body};

@@ -59,7 +59,7 @@ class Crashes : public OneNode {
   Index entry_;
 };
 
-TEST_F(Crashes, an_ordinary_entry_does_not_touch_the_file) {
+TEST_F(Crashes, applying_a_plain_write_does_not_update_the_crash_tracking_file) {
   file_->groups[kGroup.value()].running = 12'345;
   ASSERT_TRUE(put("d", "set").ok());
   EXPECT_EQ(file_->groups[kGroup.value()].mark.entry, 0u);
@@ -80,7 +80,7 @@ TEST_F(Crashes, applying_an_entry_resets_its_crash_count) {
   EXPECT_FALSE(halts());
 }
 
-TEST_F(Crashes, a_power_cut_is_not_a_crash) {
+TEST_F(Crashes, a_power_loss_does_not_count_towards_the_crash_loop_limit) {
   crash_in(entry_);
   ++options_.boot;
   crash_in(entry_);
@@ -97,14 +97,14 @@ TEST_F(Crashes, two_crashes_halt_the_group_until_it_retries_by_itself) {
   EXPECT_EQ(get("c"), "set");
 }
 
-TEST_F(Crashes, a_halt_says_if_the_command_cannot_be_skipped) {
+TEST_F(Crashes, the_crash_loop_error_says_when_the_crashing_command_cannot_be_skipped) {
   crash_in(entry_);
   crash_in(entry_);
   ASSERT_TRUE(halts());
   EXPECT_TRUE(says("cannot be skipped"));
 }
 
-TEST_F(Crashes, a_clean_stop_keeps_the_completion_mark_across_a_reboot) {
+TEST_F(Crashes, applied_commands_cannot_be_skipped_after_a_clean_stop_and_a_reboot) {
   stop();
   ++options_.boot;
   ASSERT_TRUE(start().ok());
@@ -112,7 +112,7 @@ TEST_F(Crashes, a_clean_stop_keeps_the_completion_mark_across_a_reboot) {
   EXPECT_TRUE(may_skip(entry_.next()));
 }
 
-TEST_F(Crashes, a_copy_of_the_file_has_no_completion_mark) {
+TEST_F(Crashes, the_applied_index_in_a_copied_crash_tracking_file_is_discarded) {
   file_->bind_to(1);
   for (const bool is_copy : {false, true}) {
     stop();
@@ -122,7 +122,7 @@ TEST_F(Crashes, a_copy_of_the_file_has_no_completion_mark) {
   }
 }
 
-TEST_F(Crashes, a_saved_mark_never_stays_below_a_later_write) {
+TEST_F(Crashes, an_acknowledged_write_cannot_be_skipped_after_a_kill_or_a_power_loss) {
   const auto durable = std::make_shared<CrashFile>();
   options_.sync_crash_file = [this, durable] {
     *durable = *file_;
@@ -144,7 +144,7 @@ TEST_F(Crashes, a_saved_mark_never_stays_below_a_later_write) {
   }
 }
 
-TEST_F(Crashes, a_mark_is_ignored_after_a_reboot_or_another_release) {
+TEST_F(Crashes, an_outdated_crash_tracking_file_does_not_allow_skipping_applied_entries) {
   for (const uint64_t valid_for : {options_.boot + 100, options_.boot}) {
     stop();
     file_->valid_for = valid_for;
@@ -154,7 +154,7 @@ TEST_F(Crashes, a_mark_is_ignored_after_a_reboot_or_another_release) {
   }
 }
 
-TEST_F(Crashes, a_crash_inside_an_entry_protects_the_commands_that_have_a_response) {
+TEST_F(Crashes, commands_answered_before_a_crash_in_their_log_entry_cannot_be_skipped) {
   const auto at_crash = std::make_unique<CrashFile>();
   for (const std::string_view key : {"d", "e", "f"}) {
     kv_->write(kv::Put{.key = key, .value = "set"}, {}, [&, key](const auto&, const auto&) {
@@ -177,7 +177,7 @@ TEST_F(Crashes, a_crash_inside_an_entry_protects_the_commands_that_have_a_respon
   EXPECT_FALSE(may_skip(entry_.next(), 2));
 }
 
-TEST_F(Crashes, a_command_before_a_change_of_members_cannot_be_skipped) {
+TEST_F(Crashes, a_command_followed_by_a_membership_change_cannot_be_skipped) {
   kv_->write(kv::Put{.key = "d", .value = "set"}, {}, [](const auto&, const auto&) {});
   Group& group = *node_->group(kGroup);
   group.work(clock_->now());
@@ -187,7 +187,7 @@ TEST_F(Crashes, a_command_before_a_change_of_members_cannot_be_skipped) {
   EXPECT_FALSE(may_skip(entry_.next()));
 }
 
-TEST_F(Crashes, a_replica_waits_until_a_skip_is_confirmed) {
+TEST_F(Crashes, a_replica_stays_halted_until_skipping_a_command_is_confirmed) {
   options_.skips = {{{kGroup, entry_, 1}, false}};
   stop();
   ASSERT_TRUE(start().ok());
@@ -227,7 +227,7 @@ TEST_F(Crashes, three_crashes_halt_the_group_until_a_clean_restart) {
   EXPECT_EQ(get("c"), "set");
 }
 
-TEST_F(Crashes, a_skipped_command_leaves_the_others_of_its_entry_and_stays_skipped) {
+TEST_F(Crashes, skipping_a_command_is_durable_and_the_rest_of_its_log_entry_is_applied) {
   options_.skips = {{{kGroup, entry_, 1}, true}};
   for (int starts = 0; starts < 2; ++starts) {
     stop();

@@ -66,7 +66,7 @@ TEST_F(PeersTest, in_a_large_cluster_only_closely_related_peers_get_every_heartb
   EXPECT_EQ(beat(), 20u);
 }
 
-TEST_F(PeersTest, the_write_rate_that_a_voter_asks_for_applies_while_it_is_alive) {
+TEST_F(PeersTest, a_write_rate_limit_requested_by_a_voter_applies_only_while_it_is_alive) {
   const NodeId peer(2);
   EXPECT_TRUE(peers_.add(peer));
   // This node's own heartbeat comes back as that of its peer.

@@ -35,7 +35,7 @@ TEST_F(OnePart, a_group_is_ticked_on_demand_and_only_after_its_pending_work) {
   EXPECT_TRUE(dirty.tick_due);
 }
 
-TEST_F(OnePart, one_tick_is_skipped_after_a_stall_but_never_two) {
+TEST_F(OnePart, a_process_stall_skips_one_raft_tick_but_never_two_in_a_row) {
   Ticker ticker(context_, [] {});
   pass(Ticker::kStall * 2);
   EXPECT_FALSE(ticker.begin());

@@ -18,7 +18,7 @@ class WriteStallsTest : public ::testing::Test {
   WriteStalls stalls_;
 };
 
-TEST_F(WriteStallsTest, each_part_of_a_wait_is_counted_for_its_own_reason) {
+TEST_F(WriteStallsTest, write_stall_time_is_accumulated_separately_for_each_cause) {
   WriteStalls::Stopwatch stopwatch(stalls_);
   stopwatch.set(WriteStall::kGroupCommit, at(10));
   stopwatch.set(WriteStall::kScript, at(12));
@@ -29,7 +29,7 @@ TEST_F(WriteStallsTest, each_part_of_a_wait_is_counted_for_its_own_reason) {
   EXPECT_EQ(stalls_.total(WriteStall::kScript).millis(), 7);
 }
 
-TEST_F(WriteStallsTest, the_longest_stall_is_the_main_reason_for_a_few_seconds) {
+TEST_F(WriteStallsTest, the_cause_of_the_longest_write_stall_is_reported_for_a_few_seconds) {
   wait(WriteStall::kApplyBacklog, 0, 1'200);
   wait(WriteStall::kSlowFollower, 0, 1'900);
   ASSERT_NE(stalls_.main_reason(at(1'900)), nullptr);

@@ -30,7 +30,7 @@ TEST(fair_queue, two_busy_users_get_equal_time_however_long_their_scripts_take) 
   }
 }
 
-TEST(fair_queue, a_fast_user_goes_before_any_number_of_slow_ones) {
+TEST(fair_queue, a_user_with_fast_scripts_is_scheduled_before_all_users_with_slow_ones) {
   FairQueue queue;
   const std::array<FairnessKey, 3> slow = {{{.user = 3}, {.user = 4}, {.user = 5}}};
   for (size_t turn = 0; turn < 30; ++turn) {
@@ -65,7 +65,7 @@ TEST(fair_queue, a_slow_script_goes_behind_the_other_scripts_of_its_user) {
   EXPECT_EQ(queue.rank_of(kAda), queue.rank_of(kAdasOtherScript)) << "it must not starve";
 }
 
-TEST(fair_queue, the_flows_with_the_least_excess_usage_are_forgotten_first) {
+TEST(fair_queue, a_full_usage_table_evicts_the_users_with_the_least_script_time_first) {
   FairQueue queue;
   queue.charge(kAda, Duration::seconds(5));
   queue.charge(kBob, Duration::millis(1));

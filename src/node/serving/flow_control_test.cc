@@ -17,7 +17,7 @@ class FlowControlTest : public ::testing::Test {
   FlowControl flow_;
 };
 
-TEST_F(FlowControlTest, the_time_between_apply_slices_counts_only_while_entries_are_pending) {
+TEST_F(FlowControlTest, gaps_between_applies_count_as_busy_time_only_while_entries_are_pending) {
   for (const bool has_more : {false, true}) {
     apply_for(Duration::millis(3), has_more);
     now_ = now_ + FlowControl::kWindowMin;

@@ -70,7 +70,7 @@ class ProposalsTest : public ::testing::Test {
   std::string heard;
 };
 
-TEST_F(ProposalsTest, after_a_slow_script_writes_go_first_and_that_script_goes_last) {
+TEST_F(ProposalsTest, further_calls_of_a_slow_script_queue_behind_writes_and_other_scripts) {
   const FairnessKey slow{.user = 1, .script = 1};
   add("s", 1000, slow);
   add("1");
@@ -85,7 +85,7 @@ TEST_F(ProposalsTest, after_a_slow_script_writes_go_first_and_that_script_goes_l
   EXPECT_EQ(propose_all(), "1 2 op u s t ");
 }
 
-TEST_F(ProposalsTest, after_a_long_write_scripts_go_first_and_the_writes_share_an_entry) {
+TEST_F(ProposalsTest, prioritizing_scripts_moves_them_ahead_and_batches_the_waiting_writes) {
   add("1");
   add("s", 1000, FairnessKey{.user = 1, .script = 1});
   add("2");
@@ -109,7 +109,7 @@ TEST_F(ProposalsTest, the_waiting_calls_of_an_endless_script_are_refused) {
   EXPECT_EQ(propose_all(), "u v ");
 }
 
-TEST_F(ProposalsTest, a_backlog_of_large_scripts_does_not_hide_another_users_script) {
+TEST_F(ProposalsTest, a_script_overtakes_the_backlog_of_large_scripts_of_another_user) {
   const std::string large(limits::kRequestBytesMax / 3, 'x');
   for (int count = 0; count < 10; ++count) {
     add("s" + large, 1000, FairnessKey{.user = 1, .script = 1});
@@ -133,7 +133,7 @@ TEST_F(ProposalsTest, commands_that_exceed_one_entry_are_split_over_several_in_o
   EXPECT_EQ(proposals.pending(), 5u);
 }
 
-TEST_F(ProposalsTest, all_waiting_batches_are_returned_or_timed_out) {
+TEST_F(ProposalsTest, commands_in_every_unproposed_batch_can_be_withdrawn_or_time_out) {
   const std::string great(limits::kRequestBytesMax / 2, 'x');
   add("a" + great);
   add("b" + great);
@@ -162,7 +162,7 @@ TEST_F(ProposalsTest, commands_of_one_batch_are_answered_in_order) {
   EXPECT_EQ(proposals.pending(), 0u);
 }
 
-TEST_F(ProposalsTest, an_unproposed_batch_is_returned_command_by_command) {
+TEST_F(ProposalsTest, unproposed_commands_are_withdrawn_with_their_original_deadlines) {
   add("a", 300);
   propose(5, 2);
   add("b", 100);
@@ -193,7 +193,7 @@ TEST_F(ProposalsTest, a_proposal_overwritten_by_another_term_counts_as_not_execu
   EXPECT_EQ(proposals.pending(), 0u);
 }
 
-TEST_F(ProposalsTest, an_entry_of_a_later_term_ends_all_proposals_at_higher_indexes) {
+TEST_F(ProposalsTest, applying_a_later_term_makes_older_pending_proposals_retryable) {
   add("a");
   propose(7, 2);
   add("b");
@@ -214,7 +214,7 @@ TEST_F(ProposalsTest, a_later_term_fails_older_proposals_but_not_those_after_ree
   EXPECT_EQ(heard, "a=unavailable b=1 ");
 }
 
-TEST_F(ProposalsTest, an_overtaken_command_is_not_returned_for_a_retry) {
+TEST_F(ProposalsTest, an_overwritten_command_is_not_retried_once_a_later_command_was_sent) {
   add("a");
   propose(5, 2);
   proposals.overtake();

@@ -126,7 +126,7 @@ TEST(reads, staleness_is_measured_from_when_the_read_index_was_requested) {
   EXPECT_EQ(reads.freshness(Index(7))->asked, at_millis(40));
 }
 
-TEST(reads, old_reads_that_have_no_read_index_yet_are_returned) {
+TEST(reads, old_reads_that_still_lack_a_read_index_can_be_removed_from_the_queue) {
   ReadIndexQueue reads;
   const auto add = [&reads](const std::string& name, int64_t begun) {
     WaitingRead waiting = read(name);

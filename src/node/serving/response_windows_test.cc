@@ -29,7 +29,7 @@ class Windows : public ::testing::Test {
   ResponseWindows::Link link_ = {0, 0};
 };
 
-TEST_F(Windows, a_user_waits_only_for_their_own_responses) {
+TEST_F(Windows, response_backpressure_on_a_congested_link_is_applied_per_user) {
   const uint64_t first = fill(1);
   EXPECT_LT(first, 2 * kWindow);
   EXPECT_EQ(fill(2), kWindow);

@@ -16,7 +16,7 @@ void run_round(ProposalRounds& rounds, int64_t begin, int64_t end) {
   rounds.leave(round);
 }
 
-TEST(Rounds, groups_that_propose_in_one_loop_iteration_share_a_round) {
+TEST(Rounds, raft_groups_that_propose_in_one_loop_iteration_share_a_group_commit) {
   ProposalRounds rounds;
   rounds.begin_turn(at_micros(100));
   EXPECT_FALSE(rounds.holds());
@@ -27,7 +27,7 @@ TEST(Rounds, groups_that_propose_in_one_loop_iteration_share_a_round) {
   EXPECT_TRUE(rounds.holds());
 }
 
-TEST(Rounds, the_next_round_waits_for_the_last_group_and_the_next_loop_iteration) {
+TEST(Rounds, the_next_group_commit_starts_one_loop_iteration_after_all_raft_groups_finish) {
   ProposalRounds rounds;
   rounds.begin_turn(at_micros(100));
   const uint64_t round = rounds.join();
@@ -62,7 +62,7 @@ TEST(Rounds, a_group_without_a_quorum_does_not_block_the_others_for_long) {
   EXPECT_FALSE(rounds.holds());
 }
 
-TEST(Rounds, groups_wait_for_a_round_only_while_rounds_are_short) {
+TEST(Rounds, proposals_wait_for_a_group_commit_only_while_commits_are_fast) {
   ProposalRounds rounds;
   int64_t now = 0;
   for (int i = 0; i < 20; ++i, now += 60'000) {

@@ -298,7 +298,7 @@ TEST_F(Tallies, commands_that_wait_for_a_long_command_share_one_entry) {
   EXPECT_EQ(last_index(), before.next().next());
 }
 
-TEST_F(Tallies, the_leader_and_the_sender_record_a_write_that_times_out) {
+TEST_F(Tallies, a_write_timeout_is_recorded_on_both_the_leader_and_the_forwarding_node) {
   (void)hold(leader(), "long");
   (void)await(propose(follower(), "add", {}, RequestTimeout::kWaitMin + Duration::millis(100)));
   run_for(Duration::millis(100));
@@ -306,7 +306,7 @@ TEST_F(Tallies, the_leader_and_the_sender_record_a_write_that_times_out) {
   EXPECT_TRUE(node(follower()).request_timeout().has_value());
 }
 
-TEST_F(Tallies, a_timeout_that_the_client_may_have_caused_counts_only_during_long_commands) {
+TEST_F(Tallies, a_possibly_self_inflicted_timeout_is_recorded_only_during_a_long_command) {
   const auto counts = [&](NodeId at, Duration waited, bool may_be_self_inflicted) {
     node(at).requests().note_timeout(kTallyGroup,
                                      {node(at).clock().now() - waited, may_be_self_inflicted});
@@ -328,7 +328,7 @@ TEST_F(Tallies, a_timeout_that_the_client_may_have_caused_counts_only_during_lon
   EXPECT_TRUE(counts(follower(), wait, true));
 }
 
-TEST_F(Tallies, a_follower_asks_the_leader_whose_scripts_have_caused_a_timeout) {
+TEST_F(Tallies, a_follower_records_a_timeout_only_if_scripts_of_another_user_caused_it) {
   const auto counts = [&](uint32_t user) {
     Node& asking = node(follower());
     asking.requests().note_timeout(kTallyGroup,
@@ -345,7 +345,7 @@ TEST_F(Tallies, a_follower_asks_the_leader_whose_scripts_have_caused_a_timeout) 
   EXPECT_TRUE(counts(innocent));
 }
 
-TEST_F(Tallies, a_node_without_a_replica_records_a_timeout) {
+TEST_F(Tallies, a_request_timeout_is_recorded_even_on_a_node_without_a_replica) {
   run_for(RequestTimeout::kWaitMin);
   Node& asking = node(follower());
   asking.replicas().destroy(kTallyGroup);
@@ -425,7 +425,7 @@ TEST_F(Tallies, steady_long_commands_do_not_starve_a_speculative_one) {
   EXPECT_EQ(await(peek), "2") << "a later command has overtaken it";
 }
 
-TEST_F(Tallies, after_a_long_command_a_speculative_one_overtakes_the_waiting_ones) {
+TEST_F(Tallies, a_speculative_command_runs_first_when_a_long_command_finishes) {
   (void)hold(leader(), "long");
   run_for(Speculation::kLongEnough * 2);
   Heard next = propose(leader(), "long");
@@ -555,7 +555,7 @@ TEST_F(Tallies, commands_at_a_suspended_leader_go_to_the_next_one_and_count_once
   EXPECT_EQ(await(query(entry_node)), "201");
 }
 
-TEST_F(Tallies, a_command_without_a_quorum_is_unknown_only_if_it_was_sent) {
+TEST_F(Tallies, without_a_quorum_a_sent_write_has_an_unknown_outcome_and_an_unsent_one_fails) {
   const NodeId entry_node = follower();
   Heard sent = propose(entry_node, "add", {}, Duration::seconds(2));
   all_.pause(leader());

@@ -19,7 +19,7 @@ TEST_F(OnePart, the_identity_is_durable_and_belongs_to_one_node) {
   EXPECT_EQ(Storage(own_disk_, context_).open_identity().code(), Code::kInvalidArgument);
 }
 
-TEST_F(OnePart, the_first_failure_of_the_storage_is_kept) {
+TEST_F(OnePart, a_later_storage_error_does_not_overwrite_the_first_one) {
   Storage storage(own_disk_, context_);
   storage.fail(Status(Code::kUnavailable, "first"));
   storage.fail(Status(Code::kUnavailable, "second"));

@@ -58,7 +58,7 @@ TEST(lua, a_table_with_thousands_of_colliding_keys_is_refused) {
          {filled("40000", "2^30"), ":1"}});
 }
 
-TEST(lua, resp3_has_more_types) {
+TEST(lua, lua_values_are_converted_to_resp3_reply_types) {
   Harness rig;
   rig.is_resp3 = true;
   check(rig, {{"return {{double=1.5}, {map={a=1}}, {set={b=1}}, {big_number='1\\n2'}, true, false}",
@@ -154,7 +154,7 @@ TEST(sandbox, a_script_cannot_change_what_the_next_one_sees) {
   }
 }
 
-TEST(sandbox, known_overflows_are_errors) {
+TEST(sandbox, scripts_that_provoke_stack_or_integer_overflows_do_not_crash_the_server) {
   EXPECT_TRUE(Harness()
                   .run({"eval", "local t = {} t[1] = t return t", "0"})
                   .ends_with("*1\r\n-ERR reached lua stack limit\r\n"));
@@ -214,7 +214,7 @@ TEST(sandbox, memory_is_limited_but_garbage_does_not_count) {
               {large + "redis.call('del', s, s, s, s)", "-TOOLARGE"}});
 }
 
-TEST(sandbox, users_share_no_values_and_keep_their_rights) {
+TEST(sandbox, lua_state_is_isolated_per_user_and_scripts_obey_the_acl) {
   Harness rig;
   rig.run({"function", "load",
            "#!lua name=a\nlocal n = 0 redis.register_function('f', function() n = n + 1 return n "

@@ -101,7 +101,7 @@ TEST(functions, a_library_is_replaced_as_a_whole_or_not_at_all) {
   EXPECT_EQ(rig("fcall g 0"), ":2");
 }
 
-TEST(functions, a_library_can_only_register_while_it_loads) {
+TEST(functions, a_library_can_register_functions_only_during_function_load) {
   Harness rig;
   const auto load = [&](const std::string& code) {
     return ask(rig, {"function", "load", "#!lua name=a\n" + code});

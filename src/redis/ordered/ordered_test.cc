@@ -54,7 +54,7 @@ TEST(Ordered, commands_declare_their_keys_and_rights) {
 }
 
 // Each change of a row takes a revision, so the revision counts the rows that were rewritten.
-TEST(Ordered, insertions_at_one_place_rewrite_few_rows) {
+TEST(Ordered, repeated_linsert_at_one_position_has_bounded_write_amplification) {
   constexpr int kInsertions = 1'000;
   for (const char* const side : {"before", "after"}) {
     Harness rig;

@@ -79,7 +79,7 @@ TEST_P(FieldTtls, steady_expiry_does_not_starve_other_background_work) {
   }
 }
 
-TEST_P(FieldTtls, a_hash_without_ttls_has_its_former_size_again) {
+TEST_P(FieldTtls, removing_all_field_ttls_restores_the_memory_usage_of_a_hash) {
   const uint64_t bytes = state().usage().bytes;
   rig_("hexpire h 10 fields 2 a b");
   EXPECT_GT(state().usage().bytes, bytes);
@@ -89,7 +89,7 @@ TEST_P(FieldTtls, a_hash_without_ttls_has_its_former_size_again) {
   EXPECT_EQ(state().next_due(), Stamp::never());
 }
 
-TEST_P(FieldTtls, the_leader_removes_fields_also_after_a_copy_a_move_and_a_snapshot) {
+TEST_P(FieldTtls, hash_fields_still_expire_after_copy_rename_move_and_snapshot_restore) {
   rig_("hpexpire h 100 fields 1 a");
   rig_("hpexpire h 200 fields 1 b");
   rig_("copy h copied");

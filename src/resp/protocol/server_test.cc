@@ -178,7 +178,7 @@ TEST_F(RespServer, a_client_that_does_not_read_gets_backpressure_and_is_then_dis
 }
 
 // Most clients write their whole pipeline before they read.
-TEST_F(RespServer, a_pipeline_is_taken_whole_although_its_replies_are_not_read_yet) {
+TEST_F(RespServer, a_whole_pipeline_is_processed_before_the_client_reads_any_reply) {
   open({});
   TestPeer peer(loop_, *server_);
   peer.set_reading(false);

@@ -58,7 +58,7 @@ TEST_F(SubscriberTest, an_ending_subscription_gets_the_messages_before_its_revis
   EXPECT_EQ(subscriber_.topics(), Subscriber::Topics{"cy"});
 }
 
-TEST_F(SubscriberTest, buffered_messages_count_as_unread) {
+TEST_F(SubscriberTest, messages_buffered_while_subscribing_count_against_the_output_limit) {
   begin(SubscriberState::kSubscribing, {"x"});
   const std::string large(limits::kValueBytesMax, 'm');
   EXPECT_TRUE(send("x", 1, large) && send("x", 2, large) && send("x", 3, large));
@@ -89,7 +89,7 @@ TEST(subscribers, the_subscriptions_of_one_connection_are_limited) {
   EXPECT_EQ(rig.ask("SUBSCRIBE more", "b").find("-TOOLARGE"), std::string::npos);
 }
 
-TEST(subscribers, the_feed_yields_after_a_message_that_took_long) {
+TEST(subscribers, message_delivery_yields_to_the_event_loop_after_a_slow_subscriber) {
   struct SlowListener final : ChangeFeed::Listener {
     explicit SlowListener(TestClock& time) : clock(time) {}
     void on_change(GroupId, kv::KeyspaceId, const kv::Change&) override {

@@ -179,7 +179,7 @@ TEST_F(AuditTest, a_flood_of_refused_requests_does_not_keep_an_action_out_of_the
   EXPECT_EQ(audit->lines(), uint64_t{AuditLog::kRefusalsAtOnce} + 5);
 }
 
-TEST_F(AuditTest, an_action_that_repeats_is_counted_under_its_user) {
+TEST_F(AuditTest, repeated_actions_of_one_user_are_logged_as_a_count) {
   const auto audit = open();
   for (int i = 0; i < 1'000; ++i) {
     audit->note({"ada", "127.0.0.1:9", "resp flushdb default", "asked"});

@@ -16,7 +16,7 @@ using state::ServiceId;
 
 Instant instant_at(int64_t seconds) { return Instant() + Duration::seconds(1'000 + seconds); }
 
-TEST(meter, each_command_belongs_to_a_service_or_to_none) {
+TEST(meter, commands_are_classified_by_service_and_by_whether_they_block) {
   EXPECT_EQ(traffic_of_command("get")->service, ServiceId::kKv);
   EXPECT_EQ(traffic_of_command("lock.release")->service, ServiceId::kLock);
   EXPECT_FALSE(traffic_of_command("lock.release")->waits);
@@ -145,7 +145,7 @@ TEST(cluster_view, sums_the_samples_of_all_nodes) {
   EXPECT_EQ(view.values(status)["services.keys.rate"], "100") << "node 1 was not heard for long";
 }
 
-TEST(cluster_view, groups_share_display_cells_if_there_are_many) {
+TEST(cluster_view, the_dashboard_aggregates_many_raft_groups_into_a_bounded_number_of_cells) {
   http::ClusterStatus status;
   status.nodes.emplace_back().id = NodeId(1);
   for (uint32_t id = 0; id < 1'000; ++id) {

@@ -109,7 +109,7 @@ TEST_F(EventWatchTest, an_event_that_the_meta_leader_has_recorded_is_not_recorde
   EXPECT_EQ(update(), Lines());
 }
 
-TEST_F(EventWatchTest, an_election_is_no_outage_but_a_lost_majority_is) {
+TEST_F(EventWatchTest, an_outage_is_recorded_for_a_lost_majority_but_not_for_an_election) {
   warm_up();
   status_.groups[1].leader = NodeId();
   EXPECT_EQ(update(), Lines());

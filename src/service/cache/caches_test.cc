@@ -95,7 +95,7 @@ TEST_F(CachesTest, a_version_is_not_reused_after_a_deletion_or_an_expiry) {
   EXPECT_EQ(swaps(current), "swapped");
 }
 
-TEST_F(CachesTest, many_keys_are_compared_and_swapped_one_by_one) {
+TEST_F(CachesTest, each_key_of_a_batch_compare_and_swap_succeeds_or_fails_independently) {
   ASSERT_EQ(put("a", "1"), "1");
   const auto swap = [this](const CommandKey& key) {
     std::string said;
@@ -149,7 +149,7 @@ TEST_F(CachesTest, one_client_loads_a_value_and_the_others_wait) {
   EXPECT_EQ(load("a"), "1");
 }
 
-TEST_F(CachesTest, a_client_may_wait_before_its_node_knows_the_region) {
+TEST_F(CachesTest, a_load_can_wait_and_be_cancelled_on_a_node_that_has_not_seen_the_cache_region) {
   EXPECT_EQ(load("a"), "load");
   Caches other(cluster);  // has not looked up any region
   bool is_answered = false;

@@ -113,7 +113,7 @@ TEST_F(AtHome, a_partly_written_batch_is_not_reported_as_refused) {
 }
 
 // A short request can name a large value thousands of times.
-TEST_F(AtHome, values_that_are_too_much_for_a_response_are_refused) {
+TEST_F(AtHome, a_multi_key_get_is_refused_if_its_response_would_be_too_large) {
   const auto get_many = [this](std::string_view region, size_t times) {
     return ask(GetMany{region, std::vector<std::string_view>(times, "k")},
                [](const Entries& entries) { return std::to_string(entries.entries.size()); });
@@ -368,7 +368,7 @@ TEST_F(AtHome, a_stopping_node_flushes_dirty_values_at_once_and_reports_completi
   caches.on_wait([] {});
 }
 
-TEST_F(AtHome, a_slow_store_gets_a_bounded_number_of_saves) {
+TEST_F(AtHome, concurrent_writes_to_a_slow_backing_store_are_limited) {
   ASSERT_EQ(configure({.region = "slow",
                        .backing = BackingKind::kRedis,
                        .redis = kServer,
@@ -497,7 +497,7 @@ TEST_F(AtHome, any_node_completes_an_interrupted_change_of_settings) {
   EXPECT_EQ(get("plain"), "in the log");
 }
 
-TEST_F(AtHome, a_store_that_refuses_values_is_reported_and_gets_no_more) {
+TEST_F(AtHome, a_failing_write_back_is_reported_and_new_writes_are_refused_until_it_succeeds) {
   kv::Keyspaces keyspaces(caches.keys(), cluster);
   const auto set_quota = [&keyspaces](uint64_t bytes) {
     keyspaces.change("later", {.bytes_max = bytes},
@@ -529,7 +529,7 @@ TEST_F(AtHome, a_region_whose_values_cannot_be_saved_is_removed_only_by_force) {
   EXPECT_FALSE(front.store().has_unsaved());
 }
 
-TEST_F(AtHome, clients_cannot_raise_the_write_back_fence_or_drop_its_keyspace) {
+TEST_F(AtHome, clients_cannot_use_the_fencing_tokens_or_drop_the_keyspace_of_a_write_back_cache) {
   Status status;
   caches.keys().write(kv::Put{.key = "k"}, {.fence = {kv::kCacheFences, "any", Token(9)}},
                       [&](const Result<kv::PutResult>& written, const AnswerOrigin&) {

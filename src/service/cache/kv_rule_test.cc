@@ -56,7 +56,7 @@ TEST(kv_invalidation, a_command_with_very_many_keys_invalidates_all_keys) {
   }
 }
 
-TEST(kv_invalidation, names_every_key_that_a_command_may_change) {
+TEST(kv_invalidation, a_command_invalidates_every_key_that_it_may_change) {
   const kv::Put put{.keyspace = kSpace, .key = "a", .value = "1"};
   EXPECT_EQ(touched_by(put), "a");
   EXPECT_EQ(touched_by(kv::Delete{.keyspace = kSpace, .key = "b"}), "b");

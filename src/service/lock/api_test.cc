@@ -142,7 +142,7 @@ TEST_F(LockApiTest, a_grant_is_delivered_without_polling_when_the_replica_applie
   EXPECT_EQ(group.queries, 0u);
 }
 
-TEST_F(LockApiTest, all_waits_are_checked_if_more_ended_than_the_replica_remembers) {
+TEST_F(LockApiTest, a_lock_grant_is_delivered_even_if_the_list_of_recent_grants_overflowed) {
   (void)wait("a", a);
   (void)wait("b", b);
   group.tell();
@@ -265,7 +265,7 @@ TEST_F(LockApiTest, a_grant_older_than_its_lease_is_confirmed_before_it_is_deliv
       "lease_lost: the lock was granted, but the lease expired before the grant could be reported");
 }
 
-TEST_F(LockApiTest, a_wait_ends_even_if_its_group_reports_nothing) {
+TEST_F(LockApiTest, a_lock_wait_ends_as_unknown_outcome_if_its_raft_group_never_responds) {
   (void)wait("a", a);
   for (const bool has_replica : {true, false}) {
     group.reads_here = has_replica;

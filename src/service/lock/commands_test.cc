@@ -219,7 +219,7 @@ TEST(lock_codec, a_field_over_its_limit_is_refused) {
   }
 }
 
-TEST(lock_codec, the_longest_texts_and_lists_fit_their_records) {
+TEST(lock_codec, commands_with_fields_of_maximum_length_can_be_applied) {
   const std::string owner(limits::kNameBytesMax, 'o');
   const std::string cycle(limits::kLockCycleBytesMax, 'c');
   std::vector<std::string> names(limits::kLockItemsMax,

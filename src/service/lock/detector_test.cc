@@ -225,7 +225,7 @@ TEST_F(DetectorTest, all_cycles_that_one_wait_creates_are_resolved_together) {
 }
 
 // b waits for x behind a's upgrade, and also for c, which shares x.
-TEST_F(DetectorTest, a_cycle_that_the_victim_was_hiding_is_resolved_next) {
+TEST_F(DetectorTest, a_deadlock_that_remains_after_aborting_one_waiter_is_also_resolved) {
   groups.led_elsewhere = {GroupId(1), GroupId(3)};
   (void)acquire(1, "a", {.name = "x", .mode = Mode::kShared});
   (void)acquire(1, "c", {.name = "x", .mode = Mode::kShared});
@@ -350,7 +350,7 @@ TEST_F(DetectorTest, a_search_that_gets_no_answer_is_given_up_and_another_follow
   answer_all();  // these late responses are ignored
 }
 
-TEST_F(DetectorTest, a_silent_group_hides_no_cycle_through_the_others) {
+TEST_F(DetectorTest, a_deadlock_is_found_although_an_unrelated_raft_group_does_not_respond) {
   groups.silent = {GroupId(3)};
   tie();
   pass({});
@@ -387,7 +387,7 @@ TEST_F(DetectorTest, an_unresponsive_group_delays_only_the_search_that_queried_i
   EXPECT_EQ(wait_of(3, "a").substr(0, 8), "deadlock");
 }
 
-TEST_F(DetectorTest, a_group_that_is_always_slow_is_waited_for_from_the_second_search_on) {
+TEST_F(DetectorTest, a_deadlock_that_involves_a_slow_raft_group_is_eventually_found) {
   groups.led_elsewhere = {GroupId(3)};
   (void)acquire(1, "a", "x");
   (void)acquire(3, "b", "y");
@@ -442,7 +442,7 @@ TEST_F(DetectorTest, long_commands_that_block_reads_do_not_reset_the_search_sche
 }
 
 // q waits for p9, which is last in a long queue. Each query is slow and reveals one more waiter.
-TEST_F(DetectorTest, a_slow_search_decides_with_the_responses_that_it_has) {
+TEST_F(DetectorTest, a_slow_search_finds_a_deadlock_from_partial_responses) {
   groups.led_elsewhere = {GroupId(3)};
   (void)acquire(1, "p9", "w");
   for (int n = 0; n < 10; ++n) {

@@ -323,7 +323,7 @@ TEST(lock_model, replicas_agree_even_through_snapshots_taken_during_writes) {
 }
 
 // An owner that sends no heartbeats must not block others for longer than that.
-TEST(lock_model, a_lease_counts_from_now_or_from_the_end_of_the_wait_that_it_covers) {
+TEST(lock_model, lease_expiry_is_bounded_relative_to_the_current_time_or_the_wait_deadline) {
   for (uint64_t seed = 1; seed <= 20; ++seed) {
     Story story(seed);
     State state;

@@ -100,7 +100,7 @@ TEST_F(QueueApiTest, a_message_produced_after_an_empty_consume_in_the_same_entry
 }
 
 // Each time, another consumer wins, and the next message arrives in the same entry as the attempt.
-TEST_F(QueueApiTest, a_consumer_that_misses_twice_in_a_row_tries_again_soon) {
+TEST_F(QueueApiTest, a_waiting_consumer_retries_after_a_short_delay_if_two_consumes_were_empty) {
   const auto send_behind = [this](std::string_view body) {
     group.index = group.index.previous();
     send(body);
@@ -125,7 +125,7 @@ TEST_F(QueueApiTest, a_consumer_that_misses_twice_in_a_row_tries_again_soon) {
   EXPECT_EQ(a, "y");
 }
 
-TEST_F(QueueApiTest, the_leader_is_asked_once_the_replica_was_removed) {
+TEST_F(QueueApiTest, a_waiting_consumer_polls_the_leader_after_the_local_replica_is_removed) {
   (void)consume(a);
   size_t woken = 0;
   api.on_wait([&woken] { ++woken; });

@@ -133,7 +133,7 @@ TEST_F(QueueSpreadTest, a_node_that_is_cut_off_does_not_report_that_the_partitio
   EXPECT_EQ(api.waiters().waiting(), 0u);
 }
 
-TEST_F(QueueSpreadTest, a_retry_at_a_node_that_lags_is_not_taken_for_another_request) {
+TEST_F(QueueSpreadTest, a_retried_produce_is_deduplicated_despite_a_stale_partition_count) {
   groups.reads_here = false;
   Api<State> lagging(groups);
   (void)lagging.call(Produce{"q", {{.body = "learns of one partition"}}}, {},
@@ -384,7 +384,7 @@ TEST_F(QueueSpreadTest, a_request_that_may_have_been_applied_is_never_reported_a
   EXPECT_EQ(call(produce).status().code(), Code::kUnknownOutcome) << "the others have their share";
 }
 
-TEST_F(QueueSpreadTest, clients_that_use_two_queues_in_turn_use_all_partitions_of_both) {
+TEST_F(QueueSpreadTest, producing_to_two_queues_alternately_fills_their_partitions_evenly) {
   make();
   ASSERT_TRUE(call(Configure{.queue = "p", .partitions = 2}).ok());
   for (int at = 0; at < 6; ++at) {
@@ -450,7 +450,7 @@ TEST_F(QueueSpreadTest, a_removal_that_failed_halfway_can_be_undone_or_repeated)
   }
 }
 
-TEST(QueuePartition, a_refused_change_does_not_undo_the_removal_of_a_partition) {
+TEST(QueuePartition, a_refused_reconfiguration_does_not_cancel_a_pending_queue_deletion) {
   State state;
   const auto apply = [&state](uint64_t partitions, const Partitioned::Op& op) {
     const Answer answer =
@@ -468,7 +468,7 @@ TEST(QueuePartition, a_refused_change_does_not_undo_the_removal_of_a_partition) 
 }
 
 // A message arrives between the check of the queue and its removal.
-TEST_F(QueueSpreadTest, a_removal_that_is_refused_halfway_forgets_no_ids) {
+TEST_F(QueueSpreadTest, a_queue_deletion_that_fails_halfway_keeps_the_deduplication_ids) {
   make();
   std::vector<std::string> ids;
   Produce produce{"q", {}};
@@ -582,7 +582,7 @@ TEST_F(QueueSpreadTest, a_request_with_a_stale_partition_count_can_reuse_its_ide
 }
 
 // A retried request carries its age in the last bytes of its idempotency key.
-TEST_F(QueueSpreadTest, a_repeated_request_finds_its_partitions_however_late_it_is) {
+TEST_F(QueueSpreadTest, a_late_retry_of_a_produce_returns_the_original_message_ids) {
   make();
   const Produce produce{"q", {{.body = "x", .key = "a"}, {.body = "y"}}};
   for (int request = 0; request < 20; ++request) {

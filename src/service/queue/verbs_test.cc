@@ -274,7 +274,7 @@ TEST(queue_verbs, using_a_lock_as_a_fence_needs_permission_to_acquire_it) {
   EXPECT_TRUE(permit_fence(&locker, fence).ok());
 }
 
-TEST(queue_verbs, the_longest_texts_and_lists_fit_their_records) {
+TEST(queue_verbs, commands_with_fields_of_maximum_length_can_be_applied) {
   const std::string name(limits::kNameBytesMax, 'n');
   const std::string body(limits::kValueBytesMax, 'b');
   const std::string value(limits::kQueueHeaderBytesMax / limits::kQueueHeadersMax - 1, 'v');

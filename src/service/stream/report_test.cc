@@ -76,7 +76,7 @@ TEST_F(Reports, a_new_job_with_the_same_name_starts_without_reports) {
   EXPECT_EQ(report(), JobReport());
 }
 
-TEST_F(Reports, a_step_has_a_name_and_bounded_lists) {
+TEST_F(Reports, operator_metrics_without_a_name_or_with_oversized_lists_are_refused) {
   const auto code_of = [](const JobReport::StepReport& step) {
     return check(CommitCheckpoint{
                      .worker = "w", .job = "j", .token = Token(2), .number = 1, .steps = {step}})
@@ -91,7 +91,7 @@ TEST_F(Reports, a_step_has_a_name_and_bounded_lists) {
 
 // A table record has a maximum size. A logged command that exceeded it would crash every replica,
 // and again after each restart.
-TEST_F(Reports, the_largest_reports_fit_their_records) {
+TEST_F(Reports, job_metrics_of_maximum_size_are_stored_or_refused_as_too_large) {
   const std::string name(limits::kStreamMetricBytesMax, 'n');
   const std::string table(limits::kStreamScriptBytesMax, 't');
   const size_t max = limits::kStreamMetricsMax;

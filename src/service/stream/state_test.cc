@@ -211,11 +211,9 @@ TEST(stream_state, behaviour_matches_the_transcripts) {
   });
 }
 
-TEST(stream_state, an_unused_machine_adds_nothing_to_the_digest_of_its_group) {
-  EXPECT_EQ(State().digest(), 0u);
-}
+TEST(stream_state, an_empty_state_machine_has_a_zero_digest) { EXPECT_EQ(State().digest(), 0u); }
 
-TEST(stream_state, copies_of_a_state_count_against_the_limit_of_bytes) {
+TEST(stream_state, savepoints_and_jobs_started_from_them_count_against_the_byte_quota) {
   State state({.bytes_max = 10'000});
   uint64_t index = 0;
   const auto apply = [&](const Command& command) {

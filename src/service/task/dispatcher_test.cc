@@ -49,7 +49,7 @@ TEST_F(TaskDispatcher, a_task_is_pushed_to_the_worker_with_the_largest_number_of
   EXPECT_EQ(worker.running(), 1u);
 }
 
-TEST_F(TaskDispatcher, a_worker_gets_no_more_pushed_tasks_than_it_can_list) {
+TEST_F(TaskDispatcher, the_number_of_tasks_pushed_to_one_worker_is_limited) {
   lease_tasks({.worker = "w", .push = true});
   for (size_t count = 0; count < limits::kTaskHeldMax + 500; ++count) {
     Submit::Task task = {.family = "f", .cpu = 0};
@@ -85,7 +85,7 @@ TEST_F(TaskSearch, a_long_fruitless_search_is_not_repeated_until_a_task_is_added
   EXPECT_TRUE(may_have_work(scheduler, large));
 }
 
-TEST_F(TaskSearch, earlier_searches_count_against_the_entry_budget_but_hide_no_task) {
+TEST_F(TaskSearch, a_runnable_task_is_found_even_after_earlier_searches_used_up_the_work_limit) {
   add(run, {.cpu = 2});
   for (int count = 0; count < 20; ++count) {
     EXPECT_EQ(take_in_same_entry("large"), 0u);
@@ -94,7 +94,7 @@ TEST_F(TaskSearch, earlier_searches_count_against_the_entry_budget_but_hide_no_t
   EXPECT_EQ(take_in_same_entry("w"), 1u);
 }
 
-TEST_F(TaskDispatcher, a_worker_is_lost_only_without_a_heartbeat) {
+TEST_F(TaskDispatcher, a_worker_without_heartbeats_is_removed_and_its_task_is_requeued) {
   const TaskNumber task = add(run);
   lease_tasks({.worker = "w"});
   const std::string key = worker_key(kDefaultPool, "w");
@@ -109,7 +109,7 @@ TEST_F(TaskDispatcher, a_worker_is_lost_only_without_a_heartbeat) {
   EXPECT_TRUE(due.empty());
 }
 
-TEST_F(TaskDispatcher, a_dropped_run_ends_when_its_last_process_is_reported) {
+TEST_F(TaskDispatcher, a_deleted_run_is_kept_until_its_last_running_task_reports_a_result) {
   add(run);
   const Attempt attempt = lease_tasks({.worker = "w"}).at(0);
   runs.run(Cancel{.run = "r"}, next());

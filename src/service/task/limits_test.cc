@@ -117,7 +117,7 @@ TEST_F(TaskLimitsTest, a_backlog_of_due_work_does_not_make_a_worker_count_as_los
   EXPECT_EQ(ask(Info{.run = "run 599"}).outcome, RunOutcome::kTimedOut);
 }
 
-TEST_F(TaskLimitsTest, a_task_of_a_worker_that_came_back_still_has_its_time_limit) {
+TEST_F(TaskLimitsTest, a_task_still_times_out_after_its_lost_worker_registers_again) {
   ASSERT_TRUE(apply(Register{.worker = "w"}).ok());
   ASSERT_TRUE(
       apply(Submit{.run = "r", .tasks = {{.name = "t", .time_limit = Duration::seconds(30)}}})
@@ -224,7 +224,7 @@ TEST_F(TaskLimitsTest, dependents_of_a_cancelled_task_are_counted_after_a_restar
 
 // ---- answers: an answer must fit into a frame between two nodes ---------------------------------
 
-TEST_F(TaskLimitsTest, a_batch_of_long_tasks_fits_into_an_answer) {
+TEST_F(TaskLimitsTest, a_lease_response_with_large_task_payloads_stays_within_the_size_limit) {
   const std::string text(limits::kTaskPayloadBytesMax, 'x');
   const Submit::Task task = {
       .name = "t", .payload = text, .family = "f", .expected = Duration::micros(100)};

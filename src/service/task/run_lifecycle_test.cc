@@ -27,7 +27,7 @@ class TaskRuns : public TaskParts {
   RunLifecycle runs{table, due, scheduler, tasks};
 };
 
-TEST_F(TaskRuns, a_submission_may_be_repeated_but_must_leave_no_gap) {
+TEST_F(TaskRuns, resubmitted_tasks_are_deduplicated_and_gaps_in_task_numbers_are_refused) {
   EXPECT_EQ(std::get<SubmitResult>(apply(Submit{.run = "r", .tasks = three})),
             (SubmitResult{1, 3, 0}));
   EXPECT_EQ(std::get<SubmitResult>(apply(Submit{.run = "r", .first = 3, .tasks = three})),

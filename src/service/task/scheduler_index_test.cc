@@ -16,7 +16,7 @@ class TaskBook : public ::testing::Test {
   SchedulerIndex scheduler{table, 1'000};
 };
 
-TEST_F(TaskBook, records_reach_the_table_only_when_they_are_saved) {
+TEST_F(TaskBook, scheduler_changes_are_written_to_the_state_table_only_on_save) {
   task::Run& run = make("r");
   scheduler.touch(run);
   run.record->served = 7;

@@ -475,9 +475,7 @@ TEST(task_state, behaviour_matches_the_transcripts) {
   });
 }
 
-TEST(task_state, an_unused_machine_adds_nothing_to_the_digest_of_its_group) {
-  EXPECT_EQ(State().digest(), 0u);
-}
+TEST(task_state, an_empty_state_machine_has_a_zero_digest) { EXPECT_EQ(State().digest(), 0u); }
 
 TEST(task_state, a_damaged_snapshot_leaves_an_empty_state_machine) {
   State state;

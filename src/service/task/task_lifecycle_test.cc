@@ -10,7 +10,7 @@ namespace {
 
 using TaskLifecycleTest = TaskParts;
 
-TEST_F(TaskLifecycleTest, a_result_counts_once) {
+TEST_F(TaskLifecycleTest, a_second_result_for_the_same_task_attempt_is_ignored) {
   const Attempt attempt = lease(run, add(run), worker);
   EXPECT_EQ(worker.cpu_free(), 1u);
   EXPECT_EQ(report({run.number, attempt.task, attempt.token.next()}, Verdict::kPassed),
@@ -57,7 +57,7 @@ TEST_F(TaskLifecycleTest, the_pause_before_a_retry_grows_to_an_hour_at_most) {
   }
 }
 
-TEST_F(TaskLifecycleTest, returning_a_task_restores_its_previous_attempt) {
+TEST_F(TaskLifecycleTest, a_task_that_a_worker_gives_back_does_not_use_up_an_attempt) {
   const TaskNumber task = add(run, {.retries = 1});
   EXPECT_EQ(report(lease(run, task, worker), Verdict::kFailed), Disposition::kRepeated);
   const size_t records = table.size();

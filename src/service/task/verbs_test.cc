@@ -264,7 +264,7 @@ TEST(task_verbs, no_command_can_access_a_pool_without_permission) {
   EXPECT_GE(refuse_foreign_pool(std::type_identity<Query>()), 10u);
 }
 
-TEST(task_verbs, the_longest_texts_and_lists_fit_their_records) {
+TEST(task_verbs, commands_with_fields_of_maximum_length_can_be_applied) {
   const std::string name(limits::kNameBytesMax, 'n');
   const std::string payload(limits::kTaskPayloadBytesMax, 'p');
   const std::string task_name(limits::kTaskNameBytesMax, 't');

@@ -101,7 +101,7 @@ TEST_F(LocksOverHttp, a_wait_that_is_continued_after_its_grant_is_not_granted_tw
   }
 }
 
-TEST_F(LocksOverHttp, a_wait_that_is_continued_after_its_release_begins_again) {
+TEST_F(LocksOverHttp, resuming_a_wait_whose_lock_was_granted_and_released_does_not_grant_it) {
   say(Method::kPut, "/v1/lock-owners/b", R"({"lease":"60s"})");
   post("/v1/locks/x/acquire", R"({"owner":"a"})");
   const std::string wait = R"({"owner":"b","wait":"5s","background":true)";
